@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::plan::{
-    Action, CausalTokenChoice, Consistency, Durability, Fault, LatencyRange, NetworkPartitionMode, NodeId,
-    PLAN_VERSION, PlannedFault, PlannedOperation, SessionId, SessionIdChoice, SimClusterConfig,
-    SimRegionConfig, SimulationDetailLevel,
+    Action, CausalTokenChoice, Consistency, Durability, Fault, LatencyRange, MinorityPolicy,
+    NetworkPartitionMode, NodeId, PLAN_VERSION, PlannedFault, PlannedOperation, SessionId, SessionIdChoice,
+    SimClusterConfig, SimRegionConfig, SimulationDetailLevel,
 };
 use crate::record::RunOutcome;
 
@@ -36,6 +36,8 @@ fn three_region_shape() -> SimClusterConfig {
         sessions_per_principal_max: None,
         first_node_bootstraps_alone: false,
         redis_web_users_per_region: 0,
+        minority: MinorityPolicy::Serve,
+        steady_load_interval_ms: None,
     }
 }
 

@@ -7,7 +7,8 @@ use super::durations::{DurationMs, LatencySpec};
 use super::error::DrillError;
 use super::fields::RawFaultTable;
 use crate::plan::{
-    Consistency, Durability, LatencyRange, SimClusterConfig, SimRegionConfig, SimulationDetailLevel,
+    Consistency, Durability, LatencyRange, MinorityPolicy, SimClusterConfig, SimRegionConfig,
+    SimulationDetailLevel,
 };
 
 /// The contents of a drill file: the TOML description of a cluster, a workload and the faults to simulate.
@@ -31,6 +32,8 @@ pub(super) struct ChaosDrillFile {
     #[serde(default)]
     region: Vec<RegionConfig>,
     replicas_per_region: Option<u32>,
+    #[serde(default)]
+    minority: MinorityPolicy,
     #[serde(default)]
     latency: LinkLatency,
     /// The session timeouts, from the `[session]` table.
@@ -234,6 +237,8 @@ impl ChaosDrillFile {
             sessions_per_principal_max: None,
             first_node_bootstraps_alone: false,
             redis_web_users_per_region: 0,
+            minority: self.minority,
+            steady_load_interval_ms: None,
         }
     }
 }

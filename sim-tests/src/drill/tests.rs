@@ -55,7 +55,9 @@ fn parses_every_fault_kind() {
             FaultClass::RollingRestart => "",
             FaultClass::ClockDrift => "node = \"us-1\"\nppm = -200",
             FaultClass::ClockStep => "node = \"us-1\"\nby = \"-6h\"",
-            FaultClass::BootClockBack | FaultClass::SlowDisk => "node = \"us-1\"\nby = \"20ms\"",
+            FaultClass::BootClockBack | FaultClass::SlowDisk | FaultClass::SlowLink => {
+                "node = \"us-1\"\nby = \"20ms\""
+            }
             _ => "node = \"eu-2\"",
         };
         let level = if is_fault_supported(SimulationDetailLevel::Core, *class) { "core" } else { "full" };

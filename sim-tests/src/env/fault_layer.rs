@@ -31,7 +31,9 @@ pub(crate) enum LinkEffect {
     HoldUntilFaultEnds,
     /// Messages have extra latency. This variant only tracks the fault; the `turmoil` network simulator adds
     /// the latency.
-    Delay,
+    Delay { extra_ms: u64 },
+    /// The connections that the sender dials carry nothing until the fault ends. Those that the receiver dials work.
+    BlockDialedConnections,
 }
 
 /// One direction between two hosts, as `(sender, receiver)`.
@@ -63,11 +65,20 @@ struct FaultLayerState {
     changed_ports_by_host: BTreeMap<String, u16>,
 }
 
+/// Whether a host opened or accepted a connection.
+#[derive(Clone, Copy)]
+pub(super) enum ConnectionRole {
+    Dialer,
+    Listener,
+}
+
 /// One host's end of a TCP connection.
 pub(super) struct ConnectionEnd {
     id: u64,
-    pub(super) local_host: HostId,
-    pub(super) peer_host: HostId,
+    local_host: HostId,
+    peer_host: HostId,
+    /// The direction in which the connection was opened.
+    dialed_link: DirectedLink,
     is_reset: AtomicBool,
     wakers: Mutex<Vec<Waker>>,
 }
@@ -153,6 +164,19 @@ impl NetworkFaultLayer {
             .collect()
     }
 
+    /// Returns the added latency of each delayed link, in milliseconds. Of overlapping delays, the longest applies.
+    pub(crate) fn link_delays_ms(&self) -> BTreeMap<DirectedLink, u64> {
+        let delay_ms = |effect: &LinkEffect| match effect {
+            LinkEffect::Delay { extra_ms } => Some(*extra_ms),
+            _ => None,
+        };
+        let state = self.state.lock();
+        let links = state.fault_effects_by_link.iter();
+        links
+            .filter_map(|(link, effects)| Some((*link, effects.values().filter_map(delay_ms).max()?)))
+            .collect()
+    }
+
     /// Returns whether any fault affects messages to or from `host`.
     pub(crate) fn is_host_affected_by_fault(&self, host: HostId) -> bool {
         let state = self.state.lock();
@@ -179,7 +203,12 @@ impl NetworkFaultLayer {
         std::mem::take(&mut self.state.lock().faults_with_observed_effect)
     }
 
-    pub(super) fn register_connection(&self, local: SocketAddr, peer: SocketAddr) -> Arc<ConnectionEnd> {
+    pub(super) fn register_connection(
+        &self,
+        local: SocketAddr,
+        peer: SocketAddr,
+        role: ConnectionRole,
+    ) -> Arc<ConnectionEnd> {
         let mut state = self.state.lock();
         let host = |address: SocketAddr| {
             state.host_ids_by_address.get(&address.ip()).copied().unwrap_or(HostId(u16::MAX))
@@ -192,6 +221,10 @@ impl NetworkFaultLayer {
             id,
             local_host,
             peer_host,
+            dialed_link: match role {
+                ConnectionRole::Dialer => (local_host, peer_host),
+                ConnectionRole::Listener => (peer_host, local_host),
+            },
             is_reset: AtomicBool::new(false),
             wakers: Mutex::default(),
         };
@@ -217,8 +250,9 @@ impl NetworkFaultLayer {
         };
         loop {
             self.record_link_faults_had_effect(link);
-            let is_blocked =
-                self.is_holding_back_messages(link) || self.is_holding_back_messages((link.1, link.0));
+            let is_blocked = self.has_effect(link, LinkEffect::HoldUntilFaultEnds)
+                || self.has_effect((link.1, link.0), LinkEffect::HoldUntilFaultEnds)
+                || self.has_effect(link, LinkEffect::BlockDialedConnections);
             if !is_blocked || changes.changed().await.is_err() {
                 return;
             }
@@ -247,12 +281,17 @@ impl NetworkFaultLayer {
         Some(RETRANSMIT_TIMEOUT)
     }
 
-    pub(super) fn is_holding_back_messages(&self, link: DirectedLink) -> bool {
+    pub(super) fn is_holding_back_messages_to(&self, connection: &ConnectionEnd) -> bool {
+        self.has_effect((connection.peer_host, connection.local_host), LinkEffect::HoldUntilFaultEnds)
+            || self.has_effect(connection.dialed_link, LinkEffect::BlockDialedConnections)
+    }
+
+    fn has_effect(&self, link: DirectedLink, wanted: LinkEffect) -> bool {
         let state = self.state.lock();
         state
             .fault_effects_by_link
             .get(&link)
-            .is_some_and(|effects| effects.values().any(|effect| *effect == LinkEffect::HoldUntilFaultEnds))
+            .is_some_and(|effects| effects.values().any(|effect| *effect == wanted))
     }
 
     /// Records that the faults that are active on `link` have affected a message. Called whenever a message

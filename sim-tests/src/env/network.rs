@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use sojourn_node::env::{Connection, ConnectionAddresses, Listener, Network};
 use turmoil::net::{TcpListener, TcpStream};
 
-use super::fault_layer::NetworkFaultLayer;
+use super::fault_layer::{ConnectionRole, NetworkFaultLayer};
 use super::stream::SimStream;
 
 /// A simulated host's interface to the network.
@@ -36,7 +36,7 @@ impl SimNetwork {
         } else {
             authority.to_owned()
         };
-        SimStream::new(TcpStream::connect(authority).await?, self.fault_layer.clone())
+        SimStream::new(TcpStream::connect(authority).await?, self.fault_layer.clone(), ConnectionRole::Dialer)
     }
 }
 
@@ -48,7 +48,7 @@ impl Listener for SimListener {
             peer_address: peer.to_string(),
             local_address: stream.local_addr()?.to_string(),
         };
-        Ok((Box::new(SimStream::new(stream, self.fault_layer.clone())?), endpoints))
+        Ok((Box::new(SimStream::new(stream, self.fault_layer.clone(), ConnectionRole::Listener)?), endpoints))
     }
 
     fn local_address(&self) -> io::Result<String> {

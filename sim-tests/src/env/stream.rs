@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 use turmoil::net::TcpStream;
 
-use super::fault_layer::{ConnectionEnd, NetworkFaultLayer};
+use super::fault_layer::{ConnectionEnd, ConnectionRole, NetworkFaultLayer};
 
 /// The maximum number of bytes to read from the underlying stream at a time.
 const BYTES_PER_READ_MAX: usize = 16 << 10;
@@ -29,8 +29,12 @@ pub(crate) struct SimStream {
 }
 
 impl SimStream {
-    pub(super) fn new(inner: TcpStream, fault_layer: NetworkFaultLayer) -> io::Result<Self> {
-        let connection = fault_layer.register_connection(inner.local_addr()?, inner.peer_addr()?);
+    pub(super) fn new(
+        inner: TcpStream,
+        fault_layer: NetworkFaultLayer,
+        role: ConnectionRole,
+    ) -> io::Result<Self> {
+        let connection = fault_layer.register_connection(inner.local_addr()?, inner.peer_addr()?, role);
         Ok(Self { inner, fault_layer, connection, read_buffer: BytesMut::new(), retransmit_delay: None })
     }
 
@@ -64,8 +68,7 @@ impl AsyncRead for SimStream {
         self.check_not_reset()?;
         // Register the waker first, so that a reset or the end of a fault wakes this task.
         self.connection.register_waker(context.waker());
-        if self.fault_layer.is_holding_back_messages((self.connection.peer_host, self.connection.local_host))
-        {
+        if self.fault_layer.is_holding_back_messages_to(&self.connection) {
             return Poll::Pending;
         }
         if self.read_buffer.is_empty() {

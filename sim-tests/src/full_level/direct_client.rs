@@ -85,6 +85,11 @@ impl SingleNodeClient {
         with_timeout(SessionServiceClient::new(self.channel()).get(request)).await
     }
 
+    pub(super) async fn create_session(&self, namespace: &str) -> Result<pb::CreateResponse, Status> {
+        let request = pb::CreateRequest { namespace: namespace.to_owned(), ..Default::default() };
+        with_timeout(SessionServiceClient::new(self.channel()).create(request)).await
+    }
+
     pub(super) async fn update_session(
         &self,
         request: pb::UpdateRequest,

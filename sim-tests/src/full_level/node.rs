@@ -89,6 +89,7 @@ impl SimNode {
 
     /// Asks the current process to shut down gracefully.
     pub(super) fn request_shutdown(&self) {
+        self.recorder.record(RunEvent::ShutdownRequested { node: self.id });
         self.shutdown_sender.send_replace(self.process_start_count());
     }
 

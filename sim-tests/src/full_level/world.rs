@@ -1,6 +1,6 @@
 //! Creates, starts and stops the simulated hosts of a full-level run.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use super::node::{ProcessState, SimNode};
 use super::observer;
 use crate::env::{DirectedLink, DiskLatencyModel, HostClock, HostFreezer, HostId, NetworkFaultLayer};
 use crate::interpose;
-use crate::plan::{LatencyRange, NodeId, Plan};
+use crate::plan::{NodeId, Plan};
 use crate::record::{DiskLoss, NodeState, RunEvent};
 use crate::recorder::SharedRecorder;
 use crate::run_error::SimulationAborted;
@@ -56,6 +56,8 @@ pub(super) struct SimulatedWorld {
     pub(super) nodes_in_use_by_active_faults: BTreeSet<NodeId>,
     /// The links between hosts on which the network simulator currently drops all messages.
     partitioned_links: BTreeSet<DirectedLink>,
+    /// The latency that the network simulator currently adds to each delayed link.
+    link_delays_ms: BTreeMap<DirectedLink, u64>,
     new_node_sender: mpsc::UnboundedSender<Arc<SimNode>>,
     ca: ClusterCa,
     turmoil_sim: Sim<'static>,
@@ -85,6 +87,7 @@ impl SimulatedWorld {
             host_names_and_regions: Vec::new(),
             nodes_in_use_by_active_faults: BTreeSet::new(),
             partitioned_links: BTreeSet::new(),
+            link_delays_ms: BTreeMap::new(),
             plan,
             recorder,
             new_node_sender,
@@ -107,6 +110,7 @@ impl SimulatedWorld {
     /// Advances simulated time by `STEP_DURATION`, and cleans up after nodes whose process has exited.
     pub(super) fn step(&mut self) -> Result<(), SimulationAborted> {
         self.apply_network_partitions();
+        self.apply_link_delays();
         self.turmoil_sim
             .step()
             .map_err(|error| SimulationAborted(format!("a simulated host failed: {error}")))?;
@@ -300,16 +304,16 @@ impl SimulatedWorld {
         self.partitioned_links.retain(|(from, to)| *from != node.host && *to != node.host);
     }
 
-    /// Sets the latency between regions to the configured base latency plus `extra_ms` milliseconds.
-    pub(super) fn set_extra_wan_latency_ms(&self, extra_ms: u64) {
-        let hosts = self.hosts_with_regions();
-        for (a, from) in &hosts {
-            for (b, to) in hosts.iter().filter(|(b, _)| b > a) {
-                if from != to {
-                    self.set_latency(*a, *b, self.plan.shape.wan_latency, extra_ms);
-                }
-            }
+    /// Sets the latencies in the network simulator to those that the active faults require.
+    fn apply_link_delays(&mut self) {
+        let wanted = self.fault_layer.link_delays_ms();
+        if wanted == self.link_delays_ms {
+            return;
         }
+        for link in self.link_delays_ms.keys().chain(wanted.keys()) {
+            self.set_latency(*link, wanted.get(link).copied().unwrap_or(0));
+        }
+        self.link_delays_ms = wanted;
     }
 
     fn initial_node_names(&self) -> Vec<String> {
@@ -364,14 +368,15 @@ impl SimulatedWorld {
     fn connect_host_to_network(&mut self, name: String, region: Option<usize>) {
         let id = self.fault_layer.add_host(self.turmoil_sim.lookup(name.as_str()));
         self.host_names_and_regions.push((name, region));
-        for (other, (_, other_region)) in (0..id.0).map(HostId).zip(self.host_names_and_regions.clone()) {
-            let is_local = region.is_none() || other_region.is_none() || region == other_region;
-            let latency = if is_local { self.plan.shape.lan_latency } else { self.plan.shape.wan_latency };
-            self.set_latency(other, id, latency, 0);
+        for other in (0..id.0).map(HostId) {
+            self.set_latency((other, id), 0);
         }
     }
 
-    fn set_latency(&self, a: HostId, b: HostId, latency: LatencyRange, extra_ms: u64) {
+    fn set_latency(&self, (a, b): DirectedLink, extra_ms: u64) {
+        let region = |host: HostId| self.host_names_and_regions.get(usize::from(host.0))?.1;
+        let is_local = region(a).zip(region(b)).is_none_or(|(a, b)| a == b);
+        let latency = if is_local { self.plan.shape.lan_latency } else { self.plan.shape.wan_latency };
         let (Some(a), Some(b)) = (self.host_name(a), self.host_name(b)) else { return };
         let us = |us| Duration::from_micros(us) + Duration::from_millis(extra_ms);
         self.turmoil_sim.set_link_latency(a, b, us(latency.latency_us_min));

@@ -64,8 +64,7 @@ fn is_stale_write(history: &KeyHistory<'_>, write: &RedisOperation, delete: &Red
 
 /// Returns whether `delete` must win over a conflicting `write`, leaving the key deleted.
 ///
-/// This requires that the clocks were healthy, and that the writing node had seen neither `delete` nor any
-/// delete that may be newer.
+/// This requires that the writing node had seen neither `delete` nor any delete that may be newer.
 fn must_write_lose_to_delete(
     history: &KeyHistory<'_>,
     write: &RedisOperation,
@@ -74,12 +73,6 @@ fn must_write_lose_to_delete(
     let is_unseen = |delete: &RedisOperation| {
         write.precedes(delete) || history.cluster_health.was_partitioned_between(delete, write)
     };
-    let is_older = |other: &RedisOperation| {
-        other.acknowledged_at.at_us + history.clock_skew_us_max() < delete.sent_at.at_us
-    };
-    is_unseen(delete)
-        && history.delete_operations().all(|other| is_unseen(other) || is_older(other))
-        && history
-            .cluster_health
-            .were_clocks_healthy(0, delete.acknowledged_at.at_us.max(write.acknowledged_at.at_us))
+    let is_older = |other: &RedisOperation| history.cluster_health.has_lower_timestamp(other, delete);
+    is_unseen(delete) && history.delete_operations().all(|other| is_unseen(other) || is_older(other))
 }

@@ -26,15 +26,7 @@ impl Invariant for RedisRegionIndependenceInvariant {
     }
 
     fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
-        // Replies are sent in order, so one read that queries other regions may delay its whole pipeline.
-        let mut may_wait = BTreeSet::new();
-        oracle.check_redis_keys(|history| {
-            let remote = history.operations.iter().filter(|read| {
-                may_query_other_regions(read) && !must_region_have_key_or_tombstone(history, read)
-            });
-            may_wait.extend(remote.map(|read| read.request.pipeline_first_request_id));
-            Ok(())
-        })?;
+        let may_wait = pipelines_that_may_query_other_regions(oracle)?;
         oracle.check_redis_keys(|history| {
             let is_late = |operation: &RedisOperation| {
                 // Commands on one key run sequentially, so allow extra time for each earlier command in the
@@ -55,6 +47,20 @@ impl Invariant for RedisRegionIndependenceInvariant {
             })
         })
     }
+}
+
+/// Returns the first request ID of each pipeline with a read that may query other regions. Replies are sent in
+/// order, so such a read may delay its whole pipeline.
+pub(super) fn pipelines_that_may_query_other_regions(oracle: &Oracle) -> Result<BTreeSet<usize>, String> {
+    let mut may_wait = BTreeSet::new();
+    oracle.check_redis_keys(|history| {
+        let remote = history.operations.iter().filter(|read| {
+            may_query_other_regions(read) && !must_region_have_key_or_tombstone(history, read)
+        });
+        may_wait.extend(remote.map(|read| read.request.pipeline_first_request_id));
+        Ok(())
+    })?;
+    Ok(may_wait)
 }
 
 /// Returns whether a command queries other regions when its key is not found locally. Reads do so. `GETDEL`

@@ -1,12 +1,13 @@
 //! The invariants that every simulated run must satisfy, one per file, and the checker that applies them.
 //!
 //! Two invariants have no file here: property tests in the node's `session` module check I2 (the merge laws),
-//! and I19 (overload) is not checked. I24 (tenant isolation), I25 (the change feed) and I28 to I31 (Redis
-//! clients) are checked only in full-level simulations, which run whole nodes and clients.
+//! and I19 (overload) is not checked. G7 (one bad node), I24 (tenant isolation), I25 (the change feed) and I28 to
+//! I31 (Redis clients) are checked only in full-level simulations, which run whole nodes and clients.
 
 mod g1_one_user;
 mod g2_final_logouts;
 mod g4_no_false_logouts;
+mod g7_one_bad_node;
 #[cfg(test)]
 mod guarantee_tests;
 mod i01_convergence;
@@ -114,6 +115,7 @@ impl InvariantChecker {
             Box::new(i28_redis_deletes::RedisDeleteInvariant),
             Box::new(i29_redis_values::RedisValueInvariant),
             Box::new(i30_redis_atomicity::RedisAtomicityInvariant),
+            Box::new(g7_one_bad_node::OneBadNodeInvariant::default()),
             Box::new(i31_redis_local_first::RedisRegionIndependenceInvariant),
             Box::new(i32_current_reads::RegionalRevocationDelayInvariant),
             Box::new(i33_zones::ZoneFailureQuorumInvariant),

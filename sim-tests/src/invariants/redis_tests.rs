@@ -1,5 +1,6 @@
 //! Tests of the Redis invariants, using handwritten request histories.
 
+use super::g7_one_bad_node::OneBadNodeInvariant;
 use super::i28_redis_deletes::RedisDeleteInvariant;
 use super::i29_redis_values::RedisValueInvariant;
 use super::i30_redis_atomicity::RedisAtomicityInvariant;
@@ -8,24 +9,26 @@ use super::testing::TestRun;
 use super::*;
 use crate::plan::redis::WorkloadCommand::{self, *};
 use crate::plan::redis::{KeyKind, WorkloadKey};
-use crate::plan::{Fault, NetworkPartitionMode, NodeId};
+use crate::plan::{Fault, MinorityPolicy, NetworkPartitionMode, NodeId, SimulationDetailLevel};
 use crate::record::RedisReply::{self, Array, Integer, Nil};
 use crate::record::{DiskLoss, NodeSample, NodeState, RecordedSimulationPhase, RedisRequest};
 
-/// Runs all four Redis invariants, and reports the ID of the first one that fails.
-struct AllRedisInvariants;
+/// Runs all Redis invariants, and reports the ID of the first one that fails.
+#[derive(Default)]
+struct AllRedisInvariants(OneBadNodeInvariant);
 
 impl Invariant for AllRedisInvariants {
     fn id(&self) -> &'static str {
         "all"
     }
 
-    fn check_event(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
-        Ok(())
+    fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        self.0.check_event(at_us, event, oracle)
     }
 
     fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
-        let invariants: [&mut dyn Invariant; 4] = [
+        let invariants: [&mut dyn Invariant; 5] = [
+            &mut self.0,
             &mut RedisDeleteInvariant,
             &mut RedisValueInvariant,
             &mut RedisAtomicityInvariant,
@@ -58,7 +61,7 @@ impl HistoryBuilder {
         ];
         let key = WorkloadKey { kind, sole_writer_region: Some(0), number_within_kind: 0 };
         Self {
-            run: TestRun::new(AllRedisInvariants).with_faults(&faults),
+            run: TestRun::new(AllRedisInvariants::default()).with_faults(&faults),
             key,
             next_id: 0,
             region: 0,
@@ -436,30 +439,89 @@ fn only_reads_of_unknown_keys_may_depend_on_other_regions() {
     slow.apply(|run| run.advance_ms(300)).complete(write, text_reply("OK")).assert_violates("I31");
 }
 
-#[test]
-fn region_may_depend_on_others_only_during_bootstrap() {
-    let record_sample = |script: &mut HistoryBuilder, is_rebalancing| {
-        let sample = NodeSample { is_rebalancing, ..NodeSample::default() };
-        script.run.record(RunEvent::NodeStateSampled { node: NodeId(0), sample }).unwrap();
-    };
-    let mut bootstrapping = string_key_history();
-    record_sample(bootstrapping.apply(|run| run.enter_phase(RecordedSimulationPhase::Chaos)), true);
-    bootstrapping.apply(|run| run.advance_ms(4_000)).execute(Delete, error_reply()).assert_passes();
-    let mut bootstrapped = string_key_history();
-    record_sample(bootstrapped.apply(|run| run.enter_phase(RecordedSimulationPhase::Chaos)), false);
-    record_sample(&mut bootstrapped, true);
-    bootstrapped.apply(|run| run.advance_ms(4_000)).execute(Delete, error_reply()).assert_violates("I31");
+/// Returns a history in which two clients get the same counter value under `faults`.
+fn lost_increment(minority: MinorityPolicy, node_count: u16, faults: &[Fault]) -> HistoryBuilder {
+    let mut history = HistoryBuilder::new(KeyKind::Counter);
+    history.run = history.run.with_faults(faults).modify_plan(|plan| {
+        plan.shape.minority = minority;
+        plan.shape.regions[0].initial_node_count = node_count;
+    });
+    for index in 0..faults.len() {
+        history.run.start_fault(index);
+    }
+    history.execute_concurrently(Increment, Integer(1), Integer(1));
+    history
 }
 
 #[test]
-fn atomicity_is_required_once_a_region_has_replicas() {
-    let duplicate_increments_after = |ms| {
-        let mut history = HistoryBuilder::new(KeyKind::Counter);
-        let sample = NodeSample { digests_by_partition: [(0, 0)].into(), ..NodeSample::default() };
-        history.run.record(RunEvent::NodeStateSampled { node: NodeId(0), sample }).unwrap();
-        history.apply(|run| run.advance_ms(ms)).execute_concurrently(Increment, Integer(1), Integer(1));
+fn only_a_serving_minority_excuses_a_network_partition() {
+    let isolation = [Fault::Partition { left: vec![NodeId(0)], cut: NetworkPartitionMode::Drop }];
+    lost_increment(MinorityPolicy::Stop, 3, &isolation).assert_violates("I30");
+    lost_increment(MinorityPolicy::Serve, 3, &isolation).assert_passes();
+    lost_increment(MinorityPolicy::Stop, 2, &isolation).assert_passes();
+}
+
+#[test]
+fn faults_that_leave_no_minority_excuse_nothing() {
+    let node = NodeId(0);
+    for fault in [
+        Fault::Loss { permille: 250 },
+        Fault::ClockStep { node, by_ms: 300 },
+        Fault::ClockStep { node, by_ms: 3_600_000 },
+        Fault::SlowLink { node, by_ms: 350 },
+        Fault::SlowDisk { node, by_ms: 500 },
+        Fault::OneWay { from: node, to: NodeId(1) },
+    ] {
+        lost_increment(MinorityPolicy::Serve, 3, &[fault]).assert_violates("I30");
+    }
+}
+
+#[test]
+fn unready_node_does_not_excuse_itself() {
+    string_key_history()
+        .apply(|run| run.set_node_state(NodeId(0), NodeState::Unready))
+        .execute(Delete, error_reply())
+        .assert_violates("I31");
+}
+
+/// Returns a history in which `nodes` have had slow links for `ms` milliseconds. Requests go to node 0.
+fn with_slow_links(nodes: &[u16], ms: u64) -> HistoryBuilder {
+    let faults: Vec<_> =
+        nodes.iter().map(|node| Fault::SlowLink { node: NodeId(*node), by_ms: 350 }).collect();
+    let mut history = string_key_history();
+    history.run =
+        history.run.with_faults(&faults).modify_plan(|plan| plan.level = SimulationDetailLevel::FullStack);
+    for index in 0..faults.len() {
+        history.run.start_fault(index).observe_fault(index);
+    }
+    history.run.advance_ms(ms);
+    history
+}
+
+#[test]
+fn neighbors_of_one_bad_node_must_serve_after_two_seconds() {
+    with_slow_links(&[1], 2_100).execute(Delete, error_reply()).assert_violates("G7");
+    with_slow_links(&[1], 1_900).execute(Delete, error_reply()).assert_passes();
+    with_slow_links(&[0], 2_100).execute(Delete, error_reply()).assert_passes();
+    with_slow_links(&[1, 2], 2_100).execute(Delete, error_reply()).assert_passes();
+    let mut rejected = with_slow_links(&[1], 2_100);
+    let event =
+        RunEvent::NodeFailedToServe { node: NodeId(0), asked_at_us: 2_100_000, failure: String::new() };
+    rejected.run.record(event).unwrap();
+    rejected.assert_violates("G7");
+}
+
+#[test]
+fn only_the_bad_node_becomes_unready() {
+    let sampled = |node, state, ms| {
+        let mut history = with_slow_links(&[1], ms);
+        let event = RunEvent::NodeStateSampled { node, sample: NodeSample::default() };
+        history.run.set_node_state(node, state).record(event).unwrap();
         history
     };
-    duplicate_increments_after(900).assert_passes();
-    duplicate_increments_after(1_100).assert_violates("I30");
+    sampled(NodeId(1), NodeState::Up, 1_900).assert_passes();
+    sampled(NodeId(1), NodeState::Up, 2_100).assert_violates("G7");
+    sampled(NodeId(1), NodeState::Unready, 2_100).assert_passes();
+    sampled(NodeId(0), NodeState::Up, 2_100).assert_passes();
+    sampled(NodeId(0), NodeState::Unready, 2_100).assert_violates("G7");
 }

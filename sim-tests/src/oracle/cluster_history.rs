@@ -437,7 +437,8 @@ impl ClusterHistory {
 
 fn is_network_fault(class: FaultClass) -> bool {
     use FaultClass::{
-        Bridge, Clog, Delay, Duplicate, Loss, OneWay, Overload, Partition, RegionCut, Reorder, Reset,
+        BlockedPort, Bridge, Clog, Delay, Duplicate, Loss, OneWay, Overload, Partition, RegionCut, Reorder,
+        Reset, SlowLink,
     };
     matches!(
         class,
@@ -452,6 +453,8 @@ fn is_network_fault(class: FaultClass) -> bool {
             | Delay
             | Reset
             | Overload
+            | SlowLink
+            | BlockedPort
     )
 }
 

@@ -16,14 +16,14 @@ pub use fault::{
     FAULTS_UNSUPPORTED_IN_FULL_STACK, Fault, FaultClass, NetworkPartitionMode, PlannedFault,
     is_fault_supported, supported_fault_classes,
 };
-pub(crate) use generate::add_login_races;
+pub(crate) use generate::{REDIS_SCENARIO_PREFIX, add_login_races};
 pub use generate::{generate_redis_tasks, generate_simulation_plan, has_redis_workload};
 pub use login::{LoginRpc, OidcClaim, PlannedPolicy, Privileges};
 pub use operation::{
     Action, CausalTokenChoice, Consistency, Durability, INITIAL_ATTRIBUTE, PlannedOperation, Query,
     SessionIdChoice, operation_index_from_value, value_written_by_operation,
 };
-pub use shape::{LatencyRange, NodeId, SessionId, SimClusterConfig, SimRegionConfig};
+pub use shape::{LatencyRange, MinorityPolicy, NodeId, SessionId, SimClusterConfig, SimRegionConfig};
 
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 ///
 /// Replay commands include this version, so a seed from another version is rejected instead of silently
 /// replaying a different run.
-pub const PLAN_VERSION: u32 = 5;
+pub const PLAN_VERSION: u32 = 6;
 
 /// How much of the product a simulation runs: only the core logic, or whole nodes and clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

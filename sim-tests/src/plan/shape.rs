@@ -136,6 +136,24 @@ pub struct SimClusterConfig {
     #[serde(default, skip_serializing_if = "is_zero")]
     #[serde(rename = "redis_browsers")]
     pub redis_web_users_per_region: u16,
+    /// The nodes' `replication.minority` setting. Only the full level uses it.
+    #[serde(default)]
+    pub minority: MinorityPolicy,
+    /// If set, each region of three or more nodes gets additional Redis and gRPC requests at this interval, in
+    /// milliseconds. Only the full level uses it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub steady_load_interval_ms: Option<u64>,
+}
+
+/// What nodes do when they cannot reach a majority of their region, if it has three or more nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MinorityPolicy {
+    /// They keep serving, at the risk of a split brain.
+    #[default]
+    Serve,
+    /// They reject requests.
+    Stop,
 }
 
 /// Returns whether the count is zero. Serde uses this to omit `redis_web_users_per_region` from a serialized
@@ -190,6 +208,11 @@ impl SimClusterConfig {
     #[must_use]
     pub fn moved_partition_retention_ms(&self) -> u64 {
         self.checkpoint_interval_ms + self.sync_interval_ms + 1_000
+    }
+
+    pub(crate) fn steady_load_interval_in_region(&self, region: usize) -> Option<u64> {
+        let node_count = self.regions.get(region)?.initial_node_count;
+        self.steady_load_interval_ms.filter(|interval_ms| *interval_ms > 0 && node_count >= 3)
     }
 
     /// Returns the index of a client's region.

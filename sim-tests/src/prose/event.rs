@@ -48,6 +48,11 @@ pub(crate) fn describe_event(run_event: &RunEvent, plan: &Plan, names: &ClusterN
         RunEvent::NodeStateChanged { node: id, state } => {
             format!("{} {}", node(id), describe_node_state(*state))
         }
+        RunEvent::ShutdownRequested { node: id } => format!("{} is asked to shut down", node(id)),
+        RunEvent::NodeAdded { node: id, region_index } => {
+            format!("{} is added to {}", node(id), names.region_name(*region_index))
+        }
+        RunEvent::NodeFailedToServe { node: id, failure, .. } => format!("{} {failure}", node(id)),
         RunEvent::DiskDataLost { node: id, loss } => {
             format!("{} lost {}", node(id), describe_disk_loss(*loss))
         }

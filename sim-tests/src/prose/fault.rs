@@ -48,6 +48,14 @@ pub fn describe_fault(fault: &Fault, names: &ClusterNames) -> String {
                 format_duration_ms(*extra_ms)
             )
         }
+        Fault::SlowLink { node: slow, by_ms } => format!(
+            "the peer traffic of {} is delayed by {} in each direction",
+            node(*slow),
+            format_duration_ms(*by_ms)
+        ),
+        Fault::BlockedPort { node: blocked } => {
+            format!("the inbound peer port of {} is blocked", node(*blocked))
+        }
         Fault::Reset { a, b } => format!("the connections between {} and {} are reset", node(*a), node(*b)),
         Fault::PowerLoss { node: lost, torn: false } => format!("{} loses power", node(*lost)),
         Fault::PowerLoss { node: lost, torn: true } => {

@@ -434,6 +434,27 @@ pub enum RunEvent {
         /// When the node was asked, in microseconds.
         asked_at_us: u64,
     },
+    /// A new node started in order to join the cluster. Only the full level records this event.
+    NodeAdded {
+        /// The new node.
+        node: NodeId,
+        /// The index of its region in the plan.
+        region_index: usize,
+    },
+    /// A node was asked to shut down gracefully. Only the full level records this event.
+    ShutdownRequested {
+        /// The node that will stop.
+        node: NodeId,
+    },
+    /// A node did not accept a Redis connection, or failed a gRPC request that was sent directly to it.
+    NodeFailedToServe {
+        /// The node that the client contacted.
+        node: NodeId,
+        /// When the attempt started, in microseconds.
+        asked_at_us: u64,
+        /// What went wrong, as a phrase that follows the node's name.
+        failure: String,
+    },
 }
 
 /// A violation of an invariant.

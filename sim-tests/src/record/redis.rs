@@ -48,6 +48,8 @@ pub struct RedisRequestCounts {
     /// The number of acknowledged requests that ran while their region was required to behave like a single
     /// Redis server. Some faults suspend that requirement.
     pub count_with_single_server_semantics: u64,
+    /// The number of acknowledged requests at a node that had to serve although one node of its region was bad.
+    pub count_with_one_bad_neighbor: u64,
     /// The number of requests with an unknown outcome.
     pub unknown_outcome_count: u64,
     /// The fault classes that were active for the whole duration of at least one acknowledged write.
@@ -59,6 +61,7 @@ impl RedisRequestCounts {
     pub fn add(&mut self, other: &Self) {
         self.acknowledged_count += other.acknowledged_count;
         self.count_with_single_server_semantics += other.count_with_single_server_semantics;
+        self.count_with_one_bad_neighbor += other.count_with_one_bad_neighbor;
         self.unknown_outcome_count += other.unknown_outcome_count;
         self.faults_during_writes.extend(&other.faults_during_writes);
     }

@@ -29,6 +29,7 @@ pub(super) fn node_state_css_name(state: NodeState) -> &'static str {
 /// Returns a one-line description of the invariant with the given ID, such as `I6`.
 pub(super) fn invariant_description(id: &str) -> &'static str {
     match id {
+        "G7" => "One bad node: within 2 seconds, it is not ready and the rest of its region serves",
         "I1" => "Convergence: replicas that have the same writes are identical",
         "I2" => "Merge laws: merging is commutative, associative and idempotent",
         "I3" => "Durability: an acknowledged write survives the failures that its settings cover",

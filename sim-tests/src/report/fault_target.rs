@@ -30,7 +30,9 @@ pub(super) fn fault_target_label(fault: &Fault, names: &ClusterNames) -> String 
         Fault::BootClockBack { node, by_ms } => {
             format!("{}, {}", name(*node), format_offset_ms(i64::try_from(*by_ms).map_or(i64::MIN, |ms| -ms)))
         }
-        Fault::SlowDisk { node, by_ms } => format!("{}, +{by_ms} ms", name(*node)),
+        Fault::SlowDisk { node, by_ms } | Fault::SlowLink { node, by_ms } => {
+            format!("{}, +{by_ms} ms", name(*node))
+        }
         other => other.target_node().map_or_else(|| "all nodes".into(), name),
     }
 }

@@ -75,7 +75,10 @@ fn event_category(event: &RunEvent) -> &'static str {
         RunEvent::PhaseStarted(_) => "phase",
         RunEvent::RequestSent { .. } | RunEvent::RedisRequestSent(_) => "request",
         RunEvent::RequestCompleted { .. } | RunEvent::RedisRequestCompleted { .. } => "response",
-        RunEvent::NodeStateChanged { .. } => "node",
+        RunEvent::NodeStateChanged { .. }
+        | RunEvent::ShutdownRequested { .. }
+        | RunEvent::NodeAdded { .. }
+        | RunEvent::NodeFailedToServe { .. } => "node",
         RunEvent::DiskDataLost { .. } => "disk",
         RunEvent::HandoverCompleted { .. } => "handover",
         RunEvent::FaultStarted { .. } | RunEvent::FaultTookEffect { .. } | RunEvent::FaultEnded { .. } => {

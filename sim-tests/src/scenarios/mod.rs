@@ -30,8 +30,10 @@ mod poison_fragment;
 mod reads_behind_a_repair;
 mod reads_during_a_transfer;
 mod reads_of_all;
+mod redis_bad_node;
 mod redis_failover;
 mod redis_long_freeze;
+mod redis_new_region;
 mod redis_writer_lost;
 mod region_cut;
 mod region_lost;
@@ -51,7 +53,7 @@ mod zone_lost;
 pub use found::{REGRESSIONS, RegressionTest};
 
 use crate::name_lookup::{UnknownNameError, find_by_name};
-use crate::plan::{PLAN_VERSION, Plan, SimulationDetailLevel};
+use crate::plan::{PLAN_VERSION, Plan, REDIS_SCENARIO_PREFIX, SimulationDetailLevel};
 
 /// A named, fixed sequence of simulated events. A seed turns it into a concrete simulation plan.
 #[derive(Clone, Copy, Debug)]
@@ -125,6 +127,12 @@ pub const GENERATED_SCENARIOS: &[Scenario] = &[
     redis_failover::SCENARIO,
     redis_long_freeze::SCENARIO,
     redis_writer_lost::SCENARIO,
+    redis_bad_node::SLOW_LINK,
+    redis_bad_node::BLOCKED_PORT,
+    redis_bad_node::ISOLATED_NODE,
+    redis_bad_node::CUT_LINK,
+    redis_bad_node::SKEWED_CLOCKS,
+    redis_new_region::SCENARIO,
     ahead_of_replication::SCENARIO,
     reads_of_all::SCENARIO,
     reads_behind_a_repair::SCENARIO,
@@ -157,14 +165,7 @@ pub fn all_scenarios() -> impl Iterator<Item = &'static Scenario> {
 /// use `Core`.
 #[must_use]
 pub fn default_simulation_detail_level(name: &str) -> SimulationDetailLevel {
-    if [
-        late_save::SCENARIO.name,
-        redis_failover::SCENARIO.name,
-        redis_long_freeze::SCENARIO.name,
-        redis_writer_lost::SCENARIO.name,
-    ]
-    .contains(&name)
-    {
+    if name == late_save::SCENARIO.name || name.starts_with(REDIS_SCENARIO_PREFIX) {
         return SimulationDetailLevel::FullStack;
     }
     REGRESSIONS

@@ -76,10 +76,10 @@ impl BatchStats {
         let redis = &self.redis_request_counts;
         (redis.acknowledged_count + redis.unknown_outcome_count > 0).then(|| {
             format!(
-                "Redis requests: {} acknowledged ({} while single-server guarantees applied), \
+                "Redis requests: {} acknowledged ({}% held to the single-server guarantees, {} next to one bad node), \
                  {} with an unknown result; writes were acknowledged during {} of {} fault kinds",
                 redis.acknowledged_count,
-                redis.count_with_single_server_semantics,
+                100 * redis.count_with_single_server_semantics / redis.acknowledged_count.max(1), redis.count_with_one_bad_neighbor,
                 redis.unknown_outcome_count,
                 redis.faults_during_writes.len(),
                 supported_fault_classes(self.simulation_level).count()

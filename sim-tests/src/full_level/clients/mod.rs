@@ -1,5 +1,6 @@
 //! The simulated clients, which run as tasks on one host per region.
 
+mod availability;
 mod backup;
 mod browsers;
 mod classify;
@@ -102,6 +103,9 @@ impl ClientContext {
         }
         if shape.redis_web_users_per_region > 0 {
             tokio::spawn(browsers::run_browsers(self.clone()));
+        }
+        if let Some(interval_ms) = shape.steady_load_interval_in_region(self.region_index) {
+            tokio::spawn(availability::run_availability_probes(self.clone(), interval_ms));
         }
         if has_redis_workload(&self.plan) {
             tokio::spawn(redis::run_redis_clients(self.clone()));

@@ -20,6 +20,8 @@ pub(super) fn inject_fault(
         | Fault::Clog { .. }
         | Fault::Loss { .. }
         | Fault::Delay { .. }
+        | Fault::SlowLink { .. }
+        | Fault::BlockedPort { .. }
         | Fault::Reset { .. }
         | Fault::Overload { .. } => network::inject_network_fault(world, fault_index, fault),
         Fault::PowerLoss { .. }

@@ -46,7 +46,9 @@ pub(super) fn inject_membership_fault(
 /// Adds a node with an empty disk and a new name.
 fn add_empty_node(world: &mut SimulatedWorld, region: usize) -> Result<NodeId, SimulationAborted> {
     let name = format!("{}-{}", world.region_name(region), world.nodes_in_region(region).len() + 1);
-    world.add_node(name, region, SimDisk::new(), ClusterKeyChoice::Correct)
+    let node = world.add_node(name, region, SimDisk::new(), ClusterKeyChoice::Correct)?;
+    world.recorder.record(RunEvent::NodeAdded { node, region_index: region });
+    Ok(node)
 }
 
 struct AddNodesFault {

@@ -44,6 +44,21 @@ pub(super) fn inject_network_fault(
             new_placeholder_fault()
         }
         Fault::Delay { extra_ms } => inject_cross_region_delay(world, fault_index, *extra_ms),
+        Fault::SlowLink { node, by_ms } => {
+            let (slow, peers) = split_hosts_into_sides(world, &[*node], &[]);
+            inject_link_effect(
+                world,
+                fault_index,
+                &links_between(&slow, &peers),
+                LinkEffect::Delay { extra_ms: *by_ms },
+            )
+        }
+        Fault::BlockedPort { node } => {
+            let blocked = world.node(*node)?.host;
+            let (_, peers) = split_hosts_into_sides(world, &[*node], &[]);
+            let inbound: Vec<_> = peers.into_iter().map(|peer| (peer, blocked)).collect();
+            inject_link_effect(world, fault_index, &inbound, LinkEffect::BlockDialedConnections)
+        }
         Fault::Reset { a, b } => {
             let a = world.node(*a)?.host;
             let b = world.node(*b)?.host;
@@ -58,22 +73,18 @@ pub(super) fn inject_network_fault(
     }
 }
 
-fn inject_cross_region_delay(
-    world: &mut SimulatedWorld,
-    fault_index: usize,
-    extra_ms: u64,
-) -> MaybeActiveFault {
+fn inject_cross_region_delay(world: &SimulatedWorld, fault_index: usize, extra_ms: u64) -> MaybeActiveFault {
     let hosts = world.hosts_with_regions();
     let links = hosts.iter().flat_map(|(a, region_a)| {
         let remote_hosts = hosts.iter().filter(move |(_, region_b)| region_b != region_a);
         remote_hosts.map(move |(b, _)| (*a, *b))
     });
-    world.fault_layer.add_link_effect(fault_index, &links.collect::<Vec<_>>(), LinkEffect::Delay);
-    world.set_extra_wan_latency_ms(extra_ms);
-    Some(Box::new(FaultFromClosures {
-        check_if_fault_took_effect: |_: &SimulatedWorld| false,
-        revert_fn: |world: &mut SimulatedWorld| world.set_extra_wan_latency_ms(0),
-    }))
+    world.fault_layer.add_link_effect(
+        fault_index,
+        &links.collect::<Vec<_>>(),
+        LinkEffect::Delay { extra_ms },
+    );
+    new_placeholder_fault()
 }
 
 fn inject_overload(world: &mut SimulatedWorld, region: usize) -> MaybeActiveFault {

@@ -1,7 +1,13 @@
 //! The history of Redis requests, and the model of which replies Sojourn's guarantees allow.
 
+mod bad_node;
+mod clocks;
 mod effects;
+mod exemptions;
 mod health;
+mod impairments;
+mod time_span;
+mod timeline;
 mod versions;
 
 use std::collections::BTreeMap;
@@ -9,9 +15,9 @@ use std::fmt;
 
 pub(crate) use self::effects::ObservedValue;
 pub(crate) use self::health::ClusterHealthHistory;
+use self::timeline::Timeline;
 pub(crate) use self::versions::KeyHistory;
 use super::Oracle;
-use crate::plan::NodeId;
 use crate::plan::redis::{WorkloadCommand, WorkloadKey};
 use crate::record::{RecordedSimulationPhase, RedisReply, RedisRequest, RedisRequestCounts, RunEvent};
 
@@ -87,41 +93,18 @@ impl fmt::Display for RedisOperation {
 #[derive(Default)]
 pub(crate) struct RedisHistory {
     operations_by_request_id: BTreeMap<usize, RedisOperation>,
-    /// The fault, node state and disk loss events, each with its time in microseconds.
-    cluster_events: Vec<(u64, RunEvent)>,
-    /// When each node first reported that no partitions were being moved between nodes, in microseconds.
-    /// Reports from before the fault injection phase are ignored.
-    initial_rebalancing_end_us: BTreeMap<NodeId, u64>,
-    /// The times at which each node reported that it serves a partition, in microseconds and in order.
-    partition_served_times_us: BTreeMap<NodeId, Vec<u64>>,
+    timeline: Timeline,
     last_event_sequence_number: u64,
-    has_chaos_phase_started: bool,
     is_in_replica_comparison_phase: bool,
 }
 
 impl RedisHistory {
-    /// Returns the first time, at or after `from_us`, at which `node` reported that it serves a partition.
-    fn next_partition_served_us(&self, node: NodeId, from_us: u64) -> Option<u64> {
-        self.partition_served_times_us.get(&node)?.iter().copied().find(|at_us| *at_us >= from_us)
-    }
-
     pub(super) fn record_event(&mut self, at_us: u64, event: &RunEvent) {
         self.last_event_sequence_number += 1;
         let now = EventTime { event_sequence_number: self.last_event_sequence_number, at_us };
         match event {
             RunEvent::PhaseStarted(phase) => {
-                self.has_chaos_phase_started |= *phase == RecordedSimulationPhase::Chaos;
                 self.is_in_replica_comparison_phase = *phase == RecordedSimulationPhase::ReplicaComparison;
-            }
-            RunEvent::NodeStateSampled { node, sample } => {
-                let layout_ready_us =
-                    self.initial_rebalancing_end_us.entry(*node).or_insert(END_OF_TIME.at_us);
-                if self.has_chaos_phase_started && !sample.is_rebalancing {
-                    *layout_ready_us = at_us.min(*layout_ready_us);
-                }
-                if !sample.digests_by_partition.is_empty() {
-                    self.partition_served_times_us.entry(*node).or_default().push(at_us);
-                }
             }
             RunEvent::RedisRequestSent(request) => {
                 let operation = RedisOperation {
@@ -145,13 +128,20 @@ impl RedisHistory {
             RunEvent::NodeStateChanged { .. }
             | RunEvent::DiskDataLost { .. }
             | RunEvent::FaultStarted { .. }
-            | RunEvent::FaultEnded { .. } => self.cluster_events.push((at_us, event.clone())),
+            | RunEvent::ShutdownRequested { .. }
+            | RunEvent::NodeAdded { .. }
+            | RunEvent::FaultTookEffect { .. }
+            | RunEvent::FaultEnded { .. } => self.timeline.events.push((at_us, event.clone())),
             _ => {}
         }
     }
 }
 
 impl Oracle {
+    pub(crate) fn cluster_health(&self) -> ClusterHealthHistory {
+        ClusterHealthHistory::new(&self.plan, &self.redis_history.timeline)
+    }
+
     /// Runs `check` on the history of each Redis key. Returns the first error, prefixed with its key.
     pub(crate) fn check_redis_keys(
         &self,
@@ -160,7 +150,7 @@ impl Oracle {
         if self.redis_history.operations_by_request_id.is_empty() {
             return Ok(());
         }
-        let health = ClusterHealthHistory::new(&self.plan, &self.redis_history);
+        let health = self.cluster_health();
         let mut by_key: BTreeMap<WorkloadKey, Vec<&RedisOperation>> = BTreeMap::new();
         for operation in self.redis_history.operations_by_request_id.values() {
             by_key.entry(operation.request.key).or_default().push(operation);
@@ -177,7 +167,7 @@ impl Oracle {
         if self.redis_history.operations_by_request_id.is_empty() {
             return counts;
         }
-        let health = ClusterHealthHistory::new(&self.plan, &self.redis_history);
+        let health = self.cluster_health();
         for operation in self
             .redis_history
             .operations_by_request_id
@@ -191,6 +181,11 @@ impl Oracle {
             counts.acknowledged_count += 1;
             counts.count_with_single_server_semantics +=
                 u64::from(health.must_both_ops_match_standalone_redis(operation, operation));
+            counts.count_with_one_bad_neighbor += u64::from(health.must_serve_despite_bad_neighbor(
+                operation.request.node,
+                operation.sent_at.at_us,
+                operation.returned_at_us,
+            ));
             if !operation.is_read() {
                 counts.faults_during_writes.extend(health.faults_active_throughout(operation));
             }

@@ -176,12 +176,6 @@ impl<'a> KeyHistory<'a> {
         !self.operations.iter().any(|operation| operation.has_ttl() || may_still_run(operation))
     }
 
-    /// Returns the maximum difference between two healthy clocks, plus a margin for the limited resolution of
-    /// simulated time.
-    pub(crate) fn clock_skew_us_max(&self) -> u64 {
-        self.oracle.plan().shape.clock_offset_ms_max * 1_000 + 20_000
-    }
-
     /// Returns whether `write` is guaranteed to survive on some replica until the operation `reader` runs.
     /// Either of these conditions is enough:
     /// - The region had to behave like a single Redis server for the whole time.
@@ -223,10 +217,8 @@ impl<'a> KeyHistory<'a> {
         // or loses to a concurrent value, so timestamps decide only if the key has no removal or TTL.
         let wins_by_timestamp = || {
             reader.is_end_of_run_read
-                && older.operation.acknowledged_at.at_us + self.clock_skew_us_max()
-                    < newer.operation.sent_at.at_us
+                && self.cluster_health.has_lower_timestamp(older.operation, newer.operation)
                 && self.writes.iter().all(|write| write.value.is_some() && ttl_us(write.operation).is_none())
-                && self.cluster_health.were_clocks_healthy(0, newer.operation.acknowledged_at.at_us)
         };
         self.cluster_health.must_both_ops_match_standalone_redis(older.operation, newer.operation)
             || wins_by_timestamp()
@@ -237,12 +229,10 @@ impl<'a> KeyHistory<'a> {
     /// not known exactly.
     fn possible_expiry_states(&self, write: &RedisOperation, reader: &RedisOperation) -> (bool, bool) {
         let Some(ttl_us) = ttl_us(write) else { return (true, false) };
-        if !self.cluster_health.were_clocks_healthy(write.sent_at.at_us, reader.acknowledged_at.at_us) {
-            return (true, true);
-        }
-        let may_be_live =
-            reader.sent_at.at_us <= write.acknowledged_at.at_us + ttl_us + self.clock_skew_us_max();
-        (may_be_live, write.sent_at.at_us + ttl_us <= reader.acknowledged_at.at_us + self.clock_skew_us_max())
+        let skew_us =
+            self.cluster_health.clock_skew_us_max(write.sent_at.at_us, reader.acknowledged_at.at_us);
+        let may_be_live = reader.sent_at.at_us <= write.acknowledged_at.at_us + ttl_us + skew_us;
+        (may_be_live, write.sent_at.at_us + ttl_us <= reader.acknowledged_at.at_us + skew_us)
     }
 
     /// Returns whether a node may have discarded `write` to keep it from re-creating a session that a logout

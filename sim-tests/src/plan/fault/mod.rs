@@ -59,6 +59,8 @@ macro_rules! one_node {
             | Fault::BackupRestored { node }
             | Fault::ZoneLoss { node }
             | Fault::OldSnapshot { node }
+            | Fault::SlowLink { node, .. }
+            | Fault::BlockedPort { node }
             | Fault::Poison { node } => Some(node),
             _ => None,
         }
@@ -66,8 +68,8 @@ macro_rules! one_node {
 }
 
 impl Fault {
-    /// Returns the single node whose process, disk or clock the fault targets. Returns `None` for network
-    /// faults, and for faults of a region or the whole cluster.
+    /// Returns the single node whose process, disk, clock or network interface the fault targets. Returns `None`
+    /// for faults between nodes, and for faults of a region or the whole cluster.
     #[must_use]
     pub fn target_node(&self) -> Option<NodeId> {
         one_node!(self).copied()

@@ -10,6 +10,8 @@ const FAULTS_UNSUPPORTED_IN_CORE_ONLY: &[(FaultClass, &str)] = &[
     (FaultClass::NodesMoved, "Raft is stubbed out, so it has no peer addresses"),
     (FaultClass::OldSnapshot, "Raft is stubbed out, so it has no log to roll back"),
     (FaultClass::Restore, "the export service is not simulated"),
+    (FaultClass::SlowLink, "the in-sync set, which excludes a slow node, is not simulated"),
+    (FaultClass::BlockedPort, "requests between nodes need no connections"),
 ];
 
 /// The fault classes that cannot be injected when whole nodes are simulated, each with the reason.

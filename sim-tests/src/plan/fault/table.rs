@@ -309,4 +309,16 @@ faults! {
         /// The index of the region whose nodes serve the backup and the restore.
         region: u16 = region(),
     };
+    /// All traffic between one node and its peers is delayed. Its clients are not affected.
+    SlowLink "slow_link" "slow link" {
+        /// The node whose peer traffic is delayed.
+        node: NodeId = target_node("node"),
+        /// The added one-way latency, in milliseconds.
+        by_ms: u64 = added_latency_ms("350ms", 20..=1_000),
+    };
+    /// The connections that peers open to a node hang. Those that the node or its clients open still work.
+    BlockedPort "blocked_port" "blocked peer port" {
+        /// The node that its peers cannot connect to.
+        node: NodeId = target_node("node"),
+    };
 }

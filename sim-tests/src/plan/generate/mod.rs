@@ -14,6 +14,7 @@ mod reservations;
 mod rng;
 mod shape;
 
+pub(crate) use self::redis::REDIS_SCENARIO_PREFIX;
 pub use self::redis::{generate_redis_tasks, has_redis_workload};
 use self::rng::{PlanRng, RngStream};
 use super::{FaultClass, PLAN_VERSION, Plan, SimulationDetailLevel};

@@ -10,7 +10,7 @@ use super::super::{Fault, Plan, PlannedFault, SimulationDetailLevel};
 use super::rng::{PlanRng, RngStream};
 
 /// A predefined scenario has Redis clients if its name starts with this prefix.
-const REDIS_SCENARIO_PREFIX: &str = "redis-";
+pub(crate) const REDIS_SCENARIO_PREFIX: &str = "redis-";
 /// The interval at which the workload switches to new keys. Fresh keys keep the checks effective, because a
 /// key that a fault has affected may be exempt from some checks for the rest of the run.
 const NEW_KEY_INTERVAL_MS: u64 = 12_000;
@@ -42,6 +42,7 @@ pub fn generate_redis_tasks(plan: &Plan) -> Vec<ScheduledRedisTask> {
             RedisTaskGenerator::new(plan, planned.start_at_ms + 1).generate_tasks_around_fault(planned),
         );
     }
+    tasks.extend(RedisTaskGenerator::new(plan, u64::from(u32::MAX)).generate_steady_tasks());
     tasks.retain(|scheduled| scheduled.at_ms < plan.chaos_duration_ms);
     tasks.sort_by_key(|scheduled| scheduled.at_ms);
     tasks
@@ -90,6 +91,18 @@ impl<'a> RedisTaskGenerator<'a> {
                     let key = self.pick_single_region_key(at_ms, region);
                     self.schedule_writes_then_read(at_ms, region, key);
                 }
+            }
+        }
+        self.tasks
+    }
+
+    /// Generates bursts at a fixed interval, so that some run long after a fault has started.
+    fn generate_steady_tasks(mut self) -> Vec<ScheduledRedisTask> {
+        for region in 0..self.plan.shape.regions.len() {
+            let Some(interval_ms) = self.plan.shape.steady_load_interval_in_region(region) else { continue };
+            for at_ms in (0..self.plan.chaos_duration_ms).step_by(interval_ms as usize) {
+                let key = self.pick_single_region_key(at_ms, region);
+                self.schedule_writes_then_read(at_ms, region, key);
             }
         }
         self.tasks

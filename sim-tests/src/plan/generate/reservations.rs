@@ -52,6 +52,8 @@ fn nodes_to_reserve_for_fault(fault: &Fault, shape: &SimClusterConfig) -> Vec<No
         Fault::SlowDisk { .. }
         | Fault::ClockDrift { .. }
         | Fault::ClockStep { .. }
+        | Fault::SlowLink { .. }
+        | Fault::BlockedPort { .. }
         | Fault::Poison { .. } => Vec::new(),
         Fault::RegionPowerLoss { region } | Fault::RegionLost { region } => {
             let region_nodes =

@@ -5,6 +5,10 @@ use rand::{Rng, SeedableRng};
 
 use super::super::SimulationDetailLevel;
 
+/// Later plan versions draw the same random numbers as this one. A change to one part of the generator then leaves
+/// the other plans, and the seeds in `detecting-plans.toml`, as they are.
+const LAST_RESEEDED_VERSION: u32 = 5;
+
 /// Selects an independent stream of random numbers. Each part of a plan has its own stream.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum RngStream {
@@ -23,7 +27,7 @@ impl PlanRng {
     pub(super) fn new(version: u32, seed: u64, level: SimulationDetailLevel, stream: RngStream) -> Self {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&seed.to_le_bytes());
-        bytes[8..12].copy_from_slice(&version.to_le_bytes());
+        bytes[8..12].copy_from_slice(&version.min(LAST_RESEEDED_VERSION).to_le_bytes());
         bytes[12] = match level {
             SimulationDetailLevel::Core => 1,
             SimulationDetailLevel::FullStack => 2,

@@ -1,17 +1,23 @@
 //! Generates a random cluster topology and its settings.
 
-use super::super::{LatencyRange, SimClusterConfig, SimRegionConfig, SimulationDetailLevel};
+use super::super::{LatencyRange, MinorityPolicy, SimClusterConfig, SimRegionConfig, SimulationDetailLevel};
 use super::rng::PlanRng;
 
 const REGION_NAMES: [&str; 4] = ["eu", "us", "ap", "sa"];
 const LOG_BLOCK_BYTES_MIN: usize = 1 << 10;
 const CLOCK_OFFSET_MS_MAX: u64 = 500;
+const STEADY_LOAD_INTERVAL_MS: u64 = 3_000;
+/// The region sizes at the full level, with their weights. Whole nodes are expensive to simulate, and only a region
+/// of three or more has a majority without one of them.
+const FULL_LEVEL_TOPOLOGIES: &[(&[u16], u64)] =
+    &[(&[3, 3], 9), (&[3, 2, 2], 6), (&[2, 2, 2], 2), (&[4, 2], 1), (&[5, 2], 2)];
 
 pub(super) fn generate_cluster_shape(
     rng: &mut PlanRng,
     level: SimulationDetailLevel,
     chaos_ms: u64,
 ) -> SimClusterConfig {
+    let is_full_stack = level == SimulationDetailLevel::FullStack;
     let regions = pick_regions(rng, level);
     let nodes: u16 = regions.iter().map(|region| region.initial_node_count).sum();
     // Two clocks that are each off by at most half of the permitted offset stay within that offset of each
@@ -74,6 +80,12 @@ pub(super) fn generate_cluster_shape(
         sessions_per_principal_max: None,
         first_node_bootstraps_alone: false,
         redis_web_users_per_region: 0,
+        minority: if is_full_stack && rng.gen_bool_with_percent_chance(85) {
+            MinorityPolicy::Stop
+        } else {
+            MinorityPolicy::Serve
+        },
+        steady_load_interval_ms: is_full_stack.then_some(STEADY_LOAD_INTERVAL_MS),
     }
 }
 
@@ -101,14 +113,15 @@ fn pick_regions(rng: &mut PlanRng, level: SimulationDetailLevel) -> Vec<SimRegio
             }
             initial_node_count
         }
-        SimulationDetailLevel::FullStack => vec![2; 3],
+        SimulationDetailLevel::FullStack => {
+            rng.pick_weighted(FULL_LEVEL_TOPOLOGIES).unwrap_or_default().to_vec()
+        }
     };
     let index = rng.sample_uniform(0, 2) as usize;
-    if level == SimulationDetailLevel::FullStack
-        && rng.gen_bool_with_percent_chance(25)
-        && let Some(count) = initial_node_count.get_mut(index)
-    {
-        *count = 3;
+    if level == SimulationDetailLevel::FullStack {
+        // Vary which region bootstraps the cluster.
+        let first = index % initial_node_count.len();
+        initial_node_count.rotate_left(first);
     }
     initial_node_count
         .into_iter()

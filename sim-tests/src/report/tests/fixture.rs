@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use crate::plan::{
-    Action, CausalTokenChoice, Consistency, Durability, Fault, LatencyRange, NetworkPartitionMode, NodeId,
-    Plan, PlannedFault, PlannedOperation, SessionId, SessionIdChoice, SimClusterConfig, SimRegionConfig,
-    SimulationDetailLevel,
+    Action, CausalTokenChoice, Consistency, Durability, Fault, LatencyRange, MinorityPolicy,
+    NetworkPartitionMode, NodeId, Plan, PlannedFault, PlannedOperation, SessionId, SessionIdChoice,
+    SimClusterConfig, SimRegionConfig, SimulationDetailLevel,
 };
 use crate::record::{
     DiskLoss, NodeSample, NodeState, ObservedSessionContent, ObservedSessionState, RecordedSimulationPhase,
@@ -56,6 +56,8 @@ fn example_shape() -> SimClusterConfig {
         sessions_per_principal_max: None,
         first_node_bootstraps_alone: false,
         redis_web_users_per_region: 0,
+        minority: MinorityPolicy::Serve,
+        steady_load_interval_ms: None,
     }
 }
 

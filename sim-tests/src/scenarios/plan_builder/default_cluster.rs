@@ -2,7 +2,7 @@
 
 use sojourn_node::env::{Rng, StdRng};
 
-use crate::plan::{LatencyRange, SimClusterConfig, SimRegionConfig, SimulationDetailLevel};
+use crate::plan::{LatencyRange, MinorityPolicy, SimClusterConfig, SimRegionConfig, SimulationDetailLevel};
 
 /// The time limit for the replicas to converge after a scenario's faults end.
 pub(super) const CONVERGENCE_TIMEOUT_MS: u64 = 60_000;
@@ -54,5 +54,7 @@ pub(super) fn default_cluster_shape(rng: &mut StdRng, level: SimulationDetailLev
         sessions_per_principal_max: None,
         first_node_bootstraps_alone: false,
         redis_web_users_per_region: 0,
+        minority: MinorityPolicy::Serve,
+        steady_load_interval_ms: None,
     }
 }

@@ -2,8 +2,8 @@
 
 use super::PlanBuilder;
 use crate::plan::{
-    Action, CausalTokenChoice, Consistency, Durability, PlannedOperation, SessionId, SessionIdChoice,
-    SimulationDetailLevel,
+    Action, CausalTokenChoice, Consistency, Durability, MinorityPolicy, PlannedOperation, SessionId,
+    SessionIdChoice, SimulationDetailLevel,
 };
 
 /// A scenario's initial sessions are created within this many milliseconds of its start.
@@ -38,6 +38,15 @@ impl PlanBuilder {
             let call = self.random_operation(at_ms, sessions[index]);
             self.plan.operations.push(call);
         }
+    }
+
+    /// Shortens the run, and fills it with enough requests to expose a brief inconsistency. Minorities stop serving,
+    /// so that no network partition excuses one.
+    pub(in crate::scenarios) fn add_short_dense_workload(&mut self) {
+        self.plan.chaos_duration_ms = 14_000;
+        self.plan.shape.steady_load_interval_ms = Some(150);
+        self.plan.shape.minority = MinorityPolicy::Stop;
+        self.add_background_workload();
     }
 
     /// Adds a session that a client in a random region creates at the start of the run.

@@ -144,7 +144,12 @@ impl ConnectionPool {
                 return Some(idle.remove(index));
             }
         }
-        let connection = RedisConnection::open(context, node).await?;
+        let asked_at_us = context.recorder.now_us();
+        let Some(connection) = RedisConnection::open(context, node).await else {
+            let failure = "did not accept a Redis connection".to_owned();
+            context.recorder.record(RunEvent::NodeFailedToServe { node: node.id, asked_at_us, failure });
+            return None;
+        };
         let mut state = context.shared_state.progress.lock();
         state.redis_connection_count += 1;
         Some(PooledConnection {

@@ -1,0 +1,88 @@
+//! Determines when a region has exactly one bad node, and what G7 then requires of each node.
+
+use std::collections::BTreeSet;
+
+use super::ClusterHealthHistory;
+use super::clocks::overlapping_shifts_ms;
+use super::impairments::{Impairment, blocks_traffic};
+use super::timeline::InjectedFault;
+use crate::plan::{Fault, FaultClass, MinorityPolicy, NodeId};
+
+/// How long one bad node may disturb its region.
+const FAILOVER_US_MAX: u64 = 2_000_000;
+/// A node with this much added latency is certainly bad. The region may tolerate or exclude a faster one.
+const INTOLERABLE_LATENCY_MS: u64 = 300;
+
+impl ClusterHealthHistory {
+    /// Returns whether `node` had to serve from `from_us` to `until_us`, although one of its neighbors was bad.
+    pub(crate) fn must_serve_despite_bad_neighbor(&self, node: NodeId, from_us: u64, until_us: u64) -> bool {
+        // With one replica, the bad node has the region's only copy of some keys.
+        self.shape.replicas_per_region > 1
+            && self.sole_bad_node_candidates(node, from_us, until_us).is_some_and(|bad| !bad.contains(&node))
+    }
+
+    /// Returns the fault, if any, because of which `node` must not report ready from `from_us` to `until_us`.
+    pub(crate) fn fault_forbidding_readiness(
+        &self,
+        node: NodeId,
+        from_us: u64,
+        until_us: u64,
+    ) -> Option<FaultClass> {
+        self.sole_bad_node_candidates(node, from_us, until_us).filter(|bad| *bad == [node])?;
+        let forbids_readiness = |injected: &&InjectedFault| {
+            injected.span.covers(from_us, until_us)
+                && injected.first_effect_us.is_some_and(|effect_us| effect_us + FAILOVER_US_MAX <= from_us)
+                && self.is_intolerable(injected, node)
+        };
+        self.faults.iter().find(forbids_readiness).map(|injected| injected.fault.class())
+    }
+
+    /// Returns the nodes that could each explain all impairments in the region of `node`: one node, or both ends of
+    /// a link. Returns `None` if G7 does not apply, or if the region still has time to fail over.
+    fn sole_bad_node_candidates(&self, node: NodeId, from_us: u64, until_us: u64) -> Option<Vec<NodeId>> {
+        let region = self.region_of(node)?;
+        let mut candidates = region.members_throughout(from_us, until_us);
+        let member_count = candidates.len();
+        if member_count < 3 || !candidates.contains(&node) || self.had_several_wrong_clocks(from_us, until_us)
+        {
+            return None;
+        }
+        for (impairment, span) in region.impairments_during(from_us, until_us) {
+            if *impairment == Impairment::RegionWide || from_us < span.from_us + FAILOVER_US_MAX {
+                return None;
+            }
+            candidates.retain(|candidate| impairment.affects(*candidate));
+        }
+        (1..member_count).contains(&candidates.len()).then_some(candidates)
+    }
+
+    /// Nodes compare their clocks across regions, so a wrong clock anywhere counts as a bad node.
+    pub(super) fn had_several_wrong_clocks(&self, from_us: u64, until_us: u64) -> bool {
+        let errors = self.clock_errors.iter();
+        let active =
+            errors.filter(|error| error.span.extended_by(FAILOVER_US_MAX).overlaps(from_us, until_us));
+        active.map(|error| error.node).collect::<BTreeSet<_>>().len() > 1
+    }
+
+    fn is_intolerable(&self, injected: &InjectedFault, node: NodeId) -> bool {
+        let is_target = injected.fault.target_node() == Some(node);
+        match injected.fault {
+            Fault::FailedSync { .. }
+            | Fault::DiskFull { .. }
+            | Fault::DiskError { .. }
+            | Fault::BlockedPort { .. } => is_target,
+            Fault::SlowLink { by_ms, .. } => is_target && by_ms >= INTOLERABLE_LATENCY_MS,
+            // Another fault on the same clock may cancel the step.
+            Fault::ClockStep { by_ms, .. } => {
+                is_target
+                    && by_ms.unsigned_abs() > 3 * self.shape.clock_offset_ms_max
+                    && overlapping_shifts_ms(&self.faults, node, injected.span).count() == 1
+            }
+            ref fault => {
+                let mut members = self.region_of(node).into_iter().flat_map(|region| &region.members);
+                self.shape.minority == MinorityPolicy::Stop
+                    && members.all(|(other, _)| *other == node || blocks_traffic(fault, *other, node))
+            }
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The exceptions to the rule that a region behaves like one Redis server.
+//!
+//! Each follows from `docs/reference/guarantees.md`. Under all other faults, a node may reject a command, but must
+//! not return a wrong reply.
+
+use std::collections::BTreeSet;
+
+use super::impairments::{Impairment, RegionHistory};
+use super::time_span::TimeSpan;
+use crate::plan::{MinorityPolicy, NodeId, SimClusterConfig};
+
+/// Returns the periods in which an exception applies to `region`.
+pub(super) fn exempt_periods(region: &RegionHistory, shape: &SimClusterConfig) -> Vec<TimeSpan> {
+    let spans =
+        region.impairments.iter().map(|(_, span)| span).chain(region.members.iter().map(|(_, span)| span));
+    let bounds: BTreeSet<u64> = spans.flat_map(|span| [span.from_us, span.until_us]).collect();
+    let periods =
+        bounds.iter().zip(bounds.iter().skip(1)).map(|(&from_us, &until_us)| TimeSpan { from_us, until_us });
+    periods.filter(|period| RegionState::new(region, shape, *period).is_exempt()).collect()
+}
+
+/// A region during a period in which its members and impairments do not change.
+struct RegionState<'a> {
+    shape: &'a SimClusterConfig,
+    members: Vec<NodeId>,
+    impairments: Vec<Impairment>,
+}
+
+impl<'a> RegionState<'a> {
+    fn new(
+        region: &RegionHistory,
+        shape: &'a SimClusterConfig,
+        TimeSpan { from_us, until_us }: TimeSpan,
+    ) -> Self {
+        let active = region.impairments.iter().filter(|(_, span)| span.covers(from_us, until_us));
+        Self {
+            shape,
+            members: region.members_throughout(from_us, until_us),
+            impairments: active.map(|(impairment, _)| *impairment).collect(),
+        }
+    }
+
+    fn is_exempt(&self) -> bool {
+        self.may_have_split_brain()
+            || self.may_have_lost_every_copy()
+            || self.may_serve_without_current_replica()
+    }
+
+    /// Exception 5: a minority that is allowed to serve is partitioned from a node of its region.
+    fn may_have_split_brain(&self) -> bool {
+        let is_partitioned_minority = |node: NodeId| {
+            let is_cut = |other: NodeId| self.has(Impairment::CutLink(node.min(other), node.max(other)));
+            let reachable = self.count(|other| other == node || !is_cut(other) && !self.is_faulty(other));
+            self.count(is_cut) > 0 && reachable < self.majority()
+        };
+        self.may_minority_serve() && self.count(is_partitioned_minority) > 0
+    }
+
+    /// Exception 3: every node that had an acknowledged write may have crashed.
+    fn may_have_lost_every_copy(&self) -> bool {
+        let crashed = self.count(|node| self.has(Impairment::LostWrites(node)));
+        let left_out = (self.impaired_count() - crashed).min(self.dispensable_count());
+        crashed > 0 && crashed + left_out >= self.replica_count()
+    }
+
+    /// Exception 1: the region continues although every replica of a partition is impaired. The replica that then
+    /// serves, possibly in another region, has only the writes that have arrived there.
+    fn may_serve_without_current_replica(&self) -> bool {
+        let replicas = self.replica_count();
+        let may_leave_out_all = replicas <= self.dispensable_count();
+        let has_stopped_node = self.count(|node| self.has(Impairment::Stopped(node))) > 0;
+        self.impaired_count() >= replicas
+            && (may_leave_out_all || self.may_minority_serve() && has_stopped_node)
+    }
+
+    fn may_minority_serve(&self) -> bool {
+        self.shape.minority == MinorityPolicy::Serve
+            || self.count(|node| !self.has(Impairment::ChangingMembership(node))) < 3
+    }
+
+    /// Returns how many nodes the region may serve without.
+    fn dispensable_count(&self) -> usize {
+        self.members.len().saturating_sub(if self.may_minority_serve() { 1 } else { self.majority() })
+    }
+
+    fn majority(&self) -> usize {
+        self.members.len() / 2 + 1
+    }
+
+    /// The oracle does not know the layout, so any group of this size may be the replicas of a partition.
+    fn replica_count(&self) -> usize {
+        self.members.len().min(self.shape.replicas_per_region as usize)
+    }
+
+    fn impaired_count(&self) -> usize {
+        self.count(|node| self.impairments.iter().any(|impairment| impairment.affects(node)))
+    }
+
+    fn is_faulty(&self, node: NodeId) -> bool {
+        [Impairment::Stopped, Impairment::Degraded, Impairment::ChangingMembership]
+            .iter()
+            .any(|of| self.has(of(node)))
+    }
+
+    fn has(&self, impairment: Impairment) -> bool {
+        self.impairments.contains(&impairment)
+    }
+
+    fn count(&self, predicate: impl Fn(NodeId) -> bool) -> usize {
+        self.members.iter().filter(|node| predicate(**node)).count()
+    }
+}

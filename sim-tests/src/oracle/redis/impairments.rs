@@ -1,0 +1,229 @@
+//! Translates faults into their effects on the nodes and links of one region.
+//!
+//! An impairment starts with a fault or a stopped process. A node cannot excuse itself by reporting that it is not
+//! ready: that only prolongs its recovery from a fault.
+
+use super::END_OF_TIME;
+use super::clocks::ClockError;
+use super::time_span::TimeSpan;
+use super::timeline::{InjectedFault, Timeline};
+use crate::plan::{Fault, NodeId, Plan};
+use crate::record::{DiskLoss, NodeState, RunEvent};
+
+/// How long a link may take to reconnect after a network fault ends.
+const RECONNECT_DELAY_US_MAX: u64 = 10_000_000;
+/// How long a node counts as impaired after any other fault, even if it seems ready. This exceeds the interval at
+/// which readiness is polled.
+const RECOVERY_US: u64 = 3_000_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Impairment {
+    /// At least one of the two nodes cannot reach the other.
+    CutLink(NodeId, NodeId),
+    /// The connections between the two nodes were reset.
+    ResetLink(NodeId, NodeId),
+    /// The node is down or paused, or its disk has failed.
+    Stopped(NodeId),
+    /// The node has lost writes, and may not have fetched them again.
+    LostWrites(NodeId),
+    /// The node is slow or draining, or its clock is wrong.
+    Degraded(NodeId),
+    /// The node is joining or leaving, so its neighbors may not count it as a member.
+    ChangingMembership(NodeId),
+    /// Any of the region's nodes may be slow.
+    RegionWide,
+}
+
+impl Impairment {
+    pub(super) fn affects(self, node: NodeId) -> bool {
+        match self {
+            Self::CutLink(a, b) | Self::ResetLink(a, b) => a == node || b == node,
+            Self::Stopped(a) | Self::LostWrites(a) | Self::Degraded(a) | Self::ChangingMembership(a) => {
+                a == node
+            }
+            Self::RegionWide => true,
+        }
+    }
+}
+
+/// The members and impairments of a region over time.
+pub(super) struct RegionHistory {
+    pub(super) members: Vec<(NodeId, TimeSpan)>,
+    /// Each period includes the recovery.
+    pub(super) impairments: Vec<(Impairment, TimeSpan)>,
+}
+
+impl RegionHistory {
+    pub(super) fn new(
+        plan: &Plan,
+        index: usize,
+        timeline: &Timeline,
+        faults: &[InjectedFault],
+        clock_errors: &[ClockError],
+    ) -> Self {
+        let region = Self { members: timeline.members(plan, index), impairments: Vec::new() };
+        let mut builder = RegionHistoryBuilder { region, index, timeline, faults };
+        for injected in faults {
+            builder.add_fault(injected);
+        }
+        for error in clock_errors {
+            builder.add(Impairment::Degraded(error.node), error.span.extended_by(RECOVERY_US));
+        }
+        for (at_us, event) in &timeline.events {
+            builder.add_node_event(*at_us, event);
+        }
+        builder.region
+    }
+
+    pub(super) fn members_throughout(&self, from_us: u64, until_us: u64) -> Vec<NodeId> {
+        self.members
+            .iter()
+            .filter(|(_, span)| span.covers(from_us, until_us))
+            .map(|(node, _)| *node)
+            .collect()
+    }
+
+    pub(super) fn impairments_during(
+        &self,
+        from_us: u64,
+        until_us: u64,
+    ) -> impl Iterator<Item = &(Impairment, TimeSpan)> {
+        self.impairments.iter().filter(move |(_, span)| span.overlaps(from_us, until_us))
+    }
+}
+
+struct RegionHistoryBuilder<'a> {
+    region: RegionHistory,
+    index: usize,
+    timeline: &'a Timeline,
+    faults: &'a [InjectedFault],
+}
+
+impl RegionHistoryBuilder<'_> {
+    fn add_fault(&mut self, injected: &InjectedFault) {
+        let span = injected.span.extended_by(RECOVERY_US);
+        match injected.fault {
+            Fault::Reset { a, b } if self.has_member(a) && self.has_member(b) => {
+                self.add(Impairment::ResetLink(a, b), span)
+            }
+            Fault::Loss { .. } => self.add(Impairment::RegionWide, span),
+            Fault::Overload { region } if usize::from(region) == self.index => {
+                self.add(Impairment::RegionWide, span)
+            }
+            Fault::FailedSync { node } | Fault::DiskFull { node } | Fault::DiskError { node } => {
+                self.add(Impairment::Stopped(node), span);
+                // The node fails only when it next uses its disk.
+                if let Some(from_us) = injected.first_effect_us {
+                    self.add(Impairment::LostWrites(node), TimeSpan { from_us, ..span });
+                }
+            }
+            Fault::SlowLink { node, .. } | Fault::SlowDisk { node, .. } | Fault::DrainNode { node } => {
+                self.add(Impairment::Degraded(node), span);
+            }
+            Fault::RemoveNode { node }
+            | Fault::RetireNode { node }
+            | Fault::ReplaceNode { node }
+            | Fault::RemovedNodeReturns { node }
+            | Fault::WipedNode { node } => self.add(Impairment::ChangingMembership(node), span),
+            ref fault => self.cut_links(injected.span, |from, to| blocks_traffic(fault, from, to)),
+        }
+    }
+
+    fn add_node_event(&mut self, at_us: u64, event: &RunEvent) {
+        let until_ready =
+            |node| TimeSpan { from_us: at_us, until_us: self.timeline.next_ready_us(node, at_us) };
+        match *event {
+            RunEvent::NodeStateChanged { node, state: NodeState::Paused } => {
+                self.add(Impairment::Stopped(node), until_ready(node).extended_by(RECOVERY_US));
+            }
+            // A rolling restart continues as soon as a node is ready, so a graceful restart gets no time to recover.
+            RunEvent::NodeStateChanged { node, state: NodeState::Down | NodeState::Exited } => {
+                self.add(Impairment::Stopped(node), until_ready(node));
+            }
+            RunEvent::ShutdownRequested { node } => self.add(
+                Impairment::Stopped(node),
+                self.timeline.span_until_state(node, at_us + 1, NodeState::Up),
+            ),
+            // A corrupt record is repaired only once something reads it.
+            RunEvent::DiskDataLost { node, loss: DiskLoss::OneRecord } => {
+                self.add(
+                    Impairment::LostWrites(node),
+                    TimeSpan { from_us: at_us, until_us: END_OF_TIME.at_us },
+                );
+            }
+            RunEvent::DiskDataLost { node, .. } => {
+                self.add(Impairment::LostWrites(node), until_ready(node).extended_by(RECOVERY_US));
+            }
+            RunEvent::NodeAdded { node, .. } => {
+                self.add(Impairment::ChangingMembership(node), until_ready(node).extended_by(RECOVERY_US));
+                if let Some(span) = self.isolation_from(at_us) {
+                    self.add(Impairment::ChangingMembership(node), span.extended_by(RECONNECT_DELAY_US_MAX));
+                    self.cut_links(span, |from, _| from == node);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns how long the region stays isolated from `from_us` on. The fault does not cover a node that is added
+    /// then, so it joins, but its neighbors reject it until they reach the Raft leader again.
+    fn isolation_from(&self, from_us: u64) -> Option<TimeSpan> {
+        let mut isolations = isolations(self.faults, self.index);
+        let first = isolations.find(|span| span.covers(from_us, from_us))?;
+        let until_us = isolations.fold(first.until_us, |until_us, span| {
+            if span.from_us <= until_us + RECONNECT_DELAY_US_MAX {
+                until_us.max(span.until_us)
+            } else {
+                until_us
+            }
+        });
+        Some(TimeSpan { from_us, until_us })
+    }
+
+    fn cut_links(&mut self, span: TimeSpan, is_blocked: impl Fn(NodeId, NodeId) -> bool) {
+        let members = self.region.members_throughout(span.from_us, span.from_us);
+        for &a in &members {
+            for &b in members.iter().filter(|b| a < **b && (is_blocked(a, **b) || is_blocked(**b, a))) {
+                self.add(Impairment::CutLink(a, b), span.extended_by(RECONNECT_DELAY_US_MAX));
+            }
+        }
+    }
+
+    /// Adds an impairment if it affects this region, and prolongs it until its nodes are ready or removed.
+    fn add(&mut self, impairment: Impairment, span: TimeSpan) {
+        let affected = self.region.members.iter().filter(|(node, membership)| {
+            impairment.affects(*node) && membership.overlaps(span.from_us, span.until_us)
+        });
+        let recovered_us = affected.map(|(node, membership)| {
+            self.timeline.next_ready_us(*node, span.until_us).min(membership.until_us + RECOVERY_US)
+        });
+        if let Some(until_us) = recovered_us.max() {
+            self.region.impairments.push((impairment, TimeSpan { until_us, ..span }));
+        }
+    }
+
+    fn has_member(&self, node: NodeId) -> bool {
+        self.region.members.iter().any(|(member, _)| *member == node)
+    }
+}
+
+/// Returns whether `fault` keeps `from` from reaching `to`, a node of the same region.
+pub(super) fn blocks_traffic(fault: &Fault, from: NodeId, to: NodeId) -> bool {
+    match fault {
+        Fault::Partition { left, .. } => left.contains(&from) != left.contains(&to),
+        Fault::Bridge { node, left } => {
+            left.contains(&from) != left.contains(&to) && ![from, to].contains(node)
+        }
+        Fault::OneWay { from: a, to: b } | Fault::Clog { from: a, to: b } => (*a, *b) == (from, to),
+        Fault::BlockedPort { node } => *node == to,
+        _ => false,
+    }
+}
+
+/// Returns the periods in which a region was partitioned from all others, ordered by their start.
+pub(super) fn isolations(faults: &[InjectedFault], index: usize) -> impl Iterator<Item = TimeSpan> {
+    faults.iter().filter_map(move |injected| match injected.fault {
+        Fault::RegionCut { region, .. } if usize::from(region) == index => Some(injected.span),
+        _ => None,
+    })
+}
