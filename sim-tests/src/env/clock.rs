@@ -1,6 +1,7 @@
 //! The wall clock and the monotonic clock of one simulated host.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -13,6 +14,8 @@ use crate::recorder::SharedRecorder;
 pub(crate) struct HostClock {
     recorder: SharedRecorder,
     skew: Mutex<ClockSkew>,
+    backdated_ms: AtomicU64,
+    skipped_ms: AtomicU64,
 }
 
 /// The offset and drift of a host's wall clock, relative to true simulated time.
@@ -28,7 +31,22 @@ impl HostClock {
     /// Creates a clock that is `offset_ms` milliseconds ahead of true time.
     pub(crate) fn new(recorder: SharedRecorder, offset_ms: i64) -> Arc<Self> {
         let skew = ClockSkew { offset_ms, ..ClockSkew::default() };
-        Arc::new(Self { recorder, skew: Mutex::new(skew) })
+        Arc::new(Self {
+            recorder,
+            skew: Mutex::new(skew),
+            backdated_ms: AtomicU64::new(0),
+            skipped_ms: AtomicU64::new(0),
+        })
+    }
+
+    /// Starts the wall clock `by_ms` milliseconds before the usual date. This does not count as skew.
+    pub(crate) fn backdate(&self, by_ms: u64) {
+        self.backdated_ms.store(by_ms, Ordering::Relaxed);
+    }
+
+    /// Advances both clocks without simulating the time in between.
+    pub(crate) fn skip(&self, by_ms: u64) {
+        self.skipped_ms.fetch_add(by_ms, Ordering::Relaxed);
     }
 
     /// Moves the wall clock by `by_ms` milliseconds. A negative value moves it backward.
@@ -79,7 +97,8 @@ impl Clock for HostClock {
         let now_ms = self.elapsed_ms();
         let mut skew = self.skew.lock();
         skew.was_clock_read_since_skew_changed = true;
-        (START_UNIX_MS + now_ms).saturating_add_signed(skew.offset_including_drift_ms(now_ms))
+        (START_UNIX_MS - self.backdated_ms.load(Ordering::Relaxed) + now_ms)
+            .saturating_add_signed(skew.offset_including_drift_ms(now_ms))
     }
 
     /// Returns the simulated time since the start of the run. While a host is being dropped, the `turmoil`
@@ -87,5 +106,6 @@ impl Clock for HostClock {
     fn monotonic(&self) -> Duration {
         let recorder_time = Duration::from_micros(self.recorder.now_us());
         turmoil::in_simulation().then(turmoil::sim_elapsed).flatten().unwrap_or(recorder_time)
+            + Duration::from_millis(self.skipped_ms.load(Ordering::Relaxed))
     }
 }

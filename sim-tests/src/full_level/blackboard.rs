@@ -12,6 +12,14 @@ use crate::known_ids::KnownSessionIds;
 use crate::plan::{NodeId, SessionId};
 use crate::record::SessionIdVersion;
 
+/// What Redis clients must do to prepare a long absence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum AbsenceStage {
+    NotStarted,
+    CreateKeys,
+    DeleteKeys,
+}
+
 /// The current phase of a simulation run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum SimulationPhase {
@@ -103,6 +111,7 @@ pub(super) struct SharedRunState {
     /// are numbered from this value upward.
     pub(super) planned_session_count: u32,
     pub(super) phase: watch::Sender<SimulationPhase>,
+    pub(super) absence_stage: watch::Sender<AbsenceStage>,
     /// The region that an overload fault currently targets, if any.
     pub(super) overloaded_region: watch::Sender<Option<usize>>,
     pub(super) backup_step: watch::Sender<BackupStep>,
@@ -171,6 +180,7 @@ impl SharedRunState {
         Self {
             planned_session_count,
             phase,
+            absence_stage: watch::Sender::new(AbsenceStage::NotStarted),
             overloaded_region,
             backup_step: watch::Sender::new(BackupStep::Idle { last_restore_record_count: 0 }),
             progress: Mutex::default(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::blackboard::{NodeStatusReport, SimulationPhase};
-use super::faults::FaultScheduler;
+use super::faults::{FaultScheduler, backdate_clocks, pass_absence};
 use super::world::SimulatedWorld;
 use crate::plan::has_redis_workload;
 use crate::record::{NodeState, RecordedSimulationPhase, RunEvent};
@@ -24,6 +24,7 @@ const CHANGE_FEED_DRAIN_WAIT_MS: u64 = 4_000;
 /// Runs a whole simulation: starts the cluster, injects faults, waits for recovery, checks that new requests
 /// succeed, and compares the replicas. Stops at the first invariant violation.
 pub(super) fn run_all_phases(world: &mut SimulatedWorld) -> Result<(), SimulationAborted> {
+    backdate_clocks(world);
     // Each region has one additional client, for the liveness phase.
     let expected_clients = usize::from(world.plan.shape.client_count) + world.plan.shape.regions.len();
     let has_started = step_until(world, STARTUP_TIMEOUT_MS, |world| {
@@ -37,6 +38,7 @@ pub(super) fn run_all_phases(world: &mut SimulatedWorld) -> Result<(), Simulatio
     if !has_started {
         return Err(SimulationAborted(format!("the cluster did not start: {}", describe_cluster(world))));
     }
+    pass_absence(world)?;
     run_chaos_and_heal_phases(world)?;
     if !world.recorder.has_violation() {
         verify_recovery(world)?;

@@ -49,6 +49,7 @@ pub(crate) fn describe_event(run_event: &RunEvent, plan: &Plan, names: &ClusterN
             format!("{} {}", node(id), describe_node_state(*state))
         }
         RunEvent::ShutdownRequested { node: id } => format!("{} is asked to shut down", node(id)),
+        RunEvent::TimeSkipped { by_ms } => format!("all clocks skip {}", super::format_duration_ms(*by_ms)),
         RunEvent::NodeAdded { node: id, region_index } => {
             format!("{} is added to {}", node(id), names.region_name(*region_index))
         }

@@ -66,6 +66,9 @@ pub fn describe_fault(fault: &Fault, names: &ClusterNames) -> String {
         Fault::LongOutage { node: down_node } => {
             format!("{} has a long outage", node(*down_node))
         }
+        Fault::LongAbsence { node: absent } => {
+            format!("{} has been switched off for 120 days", node(*absent))
+        }
         Fault::RegionLost { region } => {
             format!("{} is destroyed with its disks, then replaced by new nodes", names.region_name(*region))
         }

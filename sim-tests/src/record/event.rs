@@ -441,6 +441,11 @@ pub enum RunEvent {
         /// The index of its region in the plan.
         region_index: usize,
     },
+    /// The clocks of all nodes skipped ahead together, as if the whole cluster had been suspended.
+    TimeSkipped {
+        /// The skipped time, in milliseconds.
+        by_ms: u64,
+    },
     /// A node was asked to shut down gracefully. Only the full level records this event.
     ShutdownRequested {
         /// The node that will stop.

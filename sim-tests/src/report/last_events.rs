@@ -72,7 +72,7 @@ fn is_involved_in_violation(node: NodeId, session: SessionId, subjects: &Entitie
 
 fn event_category(event: &RunEvent) -> &'static str {
     match event {
-        RunEvent::PhaseStarted(_) => "phase",
+        RunEvent::PhaseStarted(_) | RunEvent::TimeSkipped { .. } => "phase",
         RunEvent::RequestSent { .. } | RunEvent::RedisRequestSent(_) => "request",
         RunEvent::RequestCompleted { .. } | RunEvent::RedisRequestCompleted { .. } => "response",
         RunEvent::NodeStateChanged { .. }

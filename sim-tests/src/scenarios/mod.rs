@@ -132,6 +132,7 @@ pub const GENERATED_SCENARIOS: &[Scenario] = &[
     redis_bad_node::ISOLATED_NODE,
     redis_bad_node::CUT_LINK,
     redis_bad_node::SKEWED_CLOCKS,
+    redis_bad_node::LONG_ABSENCE,
     redis_new_region::SCENARIO,
     ahead_of_replication::SCENARIO,
     reads_of_all::SCENARIO,

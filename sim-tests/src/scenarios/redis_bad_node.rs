@@ -1,4 +1,4 @@
-//! One node of three keeps running, but is slow, half-connected, isolated or wrong about the time.
+//! One node of three is slow, half-connected, isolated, long absent or wrong about the time.
 //!
 //! The region must behave like a single Redis server throughout, and its other nodes must serve again within 2 s.
 
@@ -54,6 +54,18 @@ pub(super) const SKEWED_CLOCKS: Scenario = Scenario {
                 Fault::ClockStep { node, by_ms: 300 },
                 Fault::ClockStep { node: neighbor(node), by_ms: -300 },
             ]
+        })
+    }),
+};
+
+pub(super) const LONG_ABSENCE: Scenario = Scenario {
+    name: "redis-long-absence",
+    description: "One node returns after 120 days. The keys that were deleted meanwhile must stay deleted.",
+    plan_source: PlanSource::Generated(|seed, level| {
+        build_plan(seed, level, |builder, node| {
+            // Otherwise, the deletes would still be in the logs.
+            builder.use_small_replication_logs();
+            vec![Fault::LongAbsence { node }]
         })
     }),
 };

@@ -1,5 +1,6 @@
 //! Starts and ends the plan's faults, and records whether each fault had an effect.
 
+mod absence;
 mod active_fault;
 mod address_change;
 mod disk;
@@ -13,6 +14,7 @@ mod restore;
 
 use std::collections::VecDeque;
 
+pub(super) use self::absence::{backdate_clocks, pass_absence};
 use self::active_fault::{ActiveFault, FaultProgress};
 use super::world::SimulatedWorld;
 use crate::plan::{FaultClass, Plan, PlannedFault};

@@ -154,6 +154,9 @@ impl RegionHistoryBuilder<'_> {
             RunEvent::DiskDataLost { node, .. } => {
                 self.add(Impairment::LostWrites(node), until_ready(node).extended_by(RECOVERY_US));
             }
+            RunEvent::TimeSkipped { .. } => {
+                self.add(Impairment::RegionWide, TimeSpan { from_us: at_us, until_us: at_us + RECOVERY_US })
+            }
             RunEvent::NodeAdded { node, .. } => {
                 self.add(Impairment::ChangingMembership(node), until_ready(node).extended_by(RECOVERY_US));
                 if let Some(span) = self.isolation_from(at_us) {

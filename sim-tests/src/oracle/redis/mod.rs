@@ -129,6 +129,7 @@ impl RedisHistory {
             | RunEvent::DiskDataLost { .. }
             | RunEvent::FaultStarted { .. }
             | RunEvent::ShutdownRequested { .. }
+            | RunEvent::TimeSkipped { .. }
             | RunEvent::NodeAdded { .. }
             | RunEvent::FaultTookEffect { .. }
             | RunEvent::FaultEnded { .. } => self.timeline.events.push((at_us, event.clone())),

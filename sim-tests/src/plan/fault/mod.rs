@@ -41,6 +41,7 @@ macro_rules! one_node {
             Fault::PowerLoss { node, .. }
             | Fault::Pause { node }
             | Fault::LongOutage { node }
+            | Fault::LongAbsence { node }
             | Fault::ClockDrift { node, .. }
             | Fault::ClockStep { node, .. }
             | Fault::BootClockBack { node, .. }

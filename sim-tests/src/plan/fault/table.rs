@@ -321,4 +321,10 @@ faults! {
         /// The node that its peers cannot connect to.
         node: NodeId = target_node("node"),
     };
+    /// A node was switched off 120 days before the workload starts, which is longer than tombstones are normally
+    /// kept. It restarts when the fault ends.
+    LongAbsence "long_absence" "long absence" {
+        /// The node that is absent.
+        node: NodeId = target_node("node"),
+    };
 }

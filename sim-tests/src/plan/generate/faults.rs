@@ -65,6 +65,11 @@ pub(super) fn generate_faults(
     if level == SimulationDetailLevel::FullStack && rng.gen_bool_with_percent_chance(70) {
         move_region_loss_first(&mut faults);
     }
+    // An absence begins before the workload, so it is not scheduled like the other faults.
+    if level == SimulationDetailLevel::FullStack && rng.gen_bool_with_percent_chance(12) {
+        let fault = fault_parameters::generate_fault(rng, FaultClass::LongAbsence, shape);
+        faults.push(PlannedFault { start_at_ms: 0, lasts_ms: rng.sample_uniform(1_000, 5_000), fault });
+    }
     faults.sort_by_key(|planned| planned.start_at_ms);
     faults
 }
@@ -126,7 +131,10 @@ fn pick_fault_class_weights(rng: &mut PlanRng, level: SimulationDetailLevel) -> 
     let enabled_percent = rng.pick_or(&[15, 30, 30, 60], 30);
     let enabled_percent =
         if level == SimulationDetailLevel::FullStack { enabled_percent.max(30) } else { enabled_percent };
-    let possible = FaultClass::ALL.iter().copied().filter(|class| is_fault_supported(level, *class));
+    let possible = FaultClass::ALL
+        .iter()
+        .copied()
+        .filter(|class| is_fault_supported(level, *class) && *class != FaultClass::LongAbsence);
     let mut classes: Vec<(FaultClass, u64)> = possible
         .map(|class| {
             let weight = rng.sample_log_uniform(2, 12);

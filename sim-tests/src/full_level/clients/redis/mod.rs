@@ -13,13 +13,14 @@ use tokio::task::JoinSet;
 pub(super) use self::commands::express_session_key;
 pub(super) use self::connection::RedisConnection;
 use super::{ClientContext, RETRY_INTERVAL};
-use crate::full_level::blackboard::SimulationPhase;
+use crate::full_level::blackboard::{AbsenceStage, SimulationPhase};
 use crate::full_level::node::SimNode;
-use crate::plan::redis::{RedisClientTask, ScheduledRedisTask, WorkloadCommand, WorkloadKey};
-use crate::plan::{NodeId, generate_redis_tasks};
+use crate::plan::redis::{KeyKind, RedisClientTask, ScheduledRedisTask, WorkloadCommand, WorkloadKey};
+use crate::plan::{FaultClass, NodeId, generate_redis_tasks};
 use crate::record::{NodeState, RedisReply, RedisRequest, RunEvent};
 
 const LOCK_TTL_MS: u64 = 2_500;
+const KEYS_DELETED_DURING_ABSENCE: u64 = 4;
 /// The maximum number of reads per pipeline when all keys are read at the end of the run.
 const END_OF_RUN_READS_PER_PIPELINE_MAX: usize = 32;
 
@@ -27,8 +28,12 @@ const END_OF_RUN_READS_PER_PIPELINE_MAX: usize = 32;
 /// be compared.
 pub(super) async fn run_redis_clients(context: ClientContext) {
     let steps = generate_redis_tasks(&context.plan);
-    let keys: BTreeSet<WorkloadKey> = steps.iter().flat_map(|step| keys_used_by_task(&step.task)).collect();
+    let mut keys: BTreeSet<WorkloadKey> =
+        steps.iter().flat_map(|step| keys_used_by_task(&step.task)).collect();
     let pool = ConnectionPool { context: context.clone(), idle_connections: Arc::default() };
+    if context.plan.fault_classes().any(|class| class == FaultClass::LongAbsence) {
+        keys.extend(pool.delete_keys_during_absence().await);
+    }
     let mut tasks = JoinSet::new();
     if let SimulationPhase::FaultInjection { started_at_us } =
         context.shared_state.wait_for_phase(|stage| *stage > SimulationPhase::Startup).await
@@ -45,7 +50,7 @@ pub(super) async fn run_redis_clients(context: ClientContext) {
     context.shared_state.wait_for_phase(|stage| *stage >= SimulationPhase::ReplicaComparison).await;
     let reads: Vec<_> = keys.into_iter().map(|key| (key, WorkloadCommand::Read)).collect();
     for (node_selector, reads) in reads.chunks(END_OF_RUN_READS_PER_PIPELINE_MAX).enumerate() {
-        while pool.read_final_key_values(node_selector, reads).await.is_none() {
+        while pool.run_pipeline(node_selector, reads).await.is_none() {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
@@ -77,6 +82,29 @@ struct PooledConnection {
 }
 
 impl ConnectionPool {
+    /// Creates keys without a TTL before a node's long absence, and deletes them once it is off. Returns the keys.
+    async fn delete_keys_during_absence(&self) -> Vec<WorkloadKey> {
+        let sole_writer_region = Some(self.context.region_index);
+        // The workload numbers its keys from 0.
+        let key = |index| WorkloadKey {
+            kind: KeyKind::Text,
+            sole_writer_region,
+            number_within_kind: u64::MAX - index,
+        };
+        let keys: Vec<_> = (0..KEYS_DELETED_DURING_ABSENCE).map(key).collect();
+        let mut stages = self.context.shared_state.absence_stage.subscribe();
+        for (stage, command) in [
+            (AbsenceStage::CreateKeys, WorkloadCommand::Set(None)),
+            (AbsenceStage::DeleteKeys, WorkloadCommand::Delete),
+        ] {
+            // The wait cannot fail, because the shared state owns the sender.
+            let _ = stages.wait_for(|current| *current >= stage).await;
+            let commands: Vec<_> = keys.iter().map(|key| (*key, command)).collect();
+            self.run_pipeline(0, &commands).await;
+        }
+        keys
+    }
+
     /// Runs one Redis client task, such as a pipeline or taking a lock, on a pooled connection. If a command
     /// fails, closes the connection, skips the rest of the task and returns `None`.
     async fn run_task(self, step: ScheduledRedisTask) -> Option<()> {
@@ -108,13 +136,13 @@ impl ConnectionPool {
         Some(())
     }
 
-    async fn read_final_key_values(
+    async fn run_pipeline(
         &self,
         node_selector: usize,
-        reads: &[(WorkloadKey, WorkloadCommand)],
+        commands: &[(WorkloadKey, WorkloadCommand)],
     ) -> Option<()> {
         let mut pooled = self.acquire_connection(node_selector).await?;
-        self.send_pipeline(&mut pooled, reads).await?;
+        self.send_pipeline(&mut pooled, commands).await?;
         self.idle_connections.lock().push(pooled);
         Some(())
     }
