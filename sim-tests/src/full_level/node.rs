@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use sojourn_node::config::Config;
+use sojourn_node::config::{self, Config, ExtendedConfig};
 use sojourn_node::env::{Environment, SharedRng};
-use sojourn_node::run::RunError;
+use sojourn_node::run::{ProcessContext, RunError, run_extended};
 use sojourn_node::security::ClusterKey;
 use sojourn_node::store::{EncryptedStore, SimDisk};
 use tokio::sync::watch;
@@ -16,7 +16,7 @@ use crate::env::{
     DiskLatencyModel, ErrorCountingStore, FreezableFuture, HostClock, HostFreezer, HostId, NetworkFaultLayer,
     SimNetwork, SimTaskSpawner,
 };
-use crate::plan::NodeId;
+use crate::plan::{MinorityPolicy, NodeId};
 use crate::record::{NodeState, RunEvent};
 use crate::recorder::SharedRecorder;
 
@@ -47,6 +47,7 @@ pub(super) struct SimNode {
     /// The number of disk operations that have failed.
     pub(super) disk_error_count: Arc<AtomicU64>,
     pub(super) config: Config,
+    pub(super) minority: MinorityPolicy,
     pub(super) rng_seed: u64,
     pub(super) process_start_count: AtomicU32,
     pub(super) process_state: Mutex<ProcessState>,
@@ -120,18 +121,23 @@ impl SimNode {
             // The wait cannot fail, because the node owns the sender.
             let _ = stopped.wait_for(|stopped| *stopped >= start_number).await;
         };
-        sojourn_node::run::run(self.current_config(), env, store, shutdown).await
+        run_extended(&ProcessContext::default(), self.current_config(), env, store, shutdown).await
     }
 
     /// Returns the node's configuration, updated for any address changes of this node and its seed nodes. A
     /// real operator would make the same edits.
-    fn current_config(&self) -> Config {
+    fn current_config(&self) -> ExtendedConfig {
         let mut config = self.config.clone();
         let node = &mut config.node;
         let advertise = self.fault_layer.current_address(node.advertised_address());
         node.listen = advertise.replace(&self.name, "0.0.0.0");
         node.advertise = Some(advertise);
         node.seeds = node.seeds.iter().map(|seed| self.fault_layer.current_address(seed)).collect();
+        let mut config = ExtendedConfig::from(config);
+        config.extensions.replication.minority = match self.minority {
+            MinorityPolicy::Serve => config::MinorityPolicy::Serve,
+            MinorityPolicy::Stop => config::MinorityPolicy::Stop,
+        };
         config
     }
 

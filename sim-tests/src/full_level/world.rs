@@ -213,6 +213,7 @@ impl SimulatedWorld {
             freezer: Arc::new(HostFreezer::default()),
             disk_error_count: Arc::default(),
             config,
+            minority: shape.minority,
             rng_seed,
             process_start_count: Default::default(),
             process_state: Mutex::new(ProcessState::Running),
