@@ -108,6 +108,8 @@ async fn full_disk_moves_redis_clients_unless_the_node_is_the_last_one() {
     assert_eq!(sentinel.read_reply().await, switch_master_event(&addresses[0]));
     assert_eq!(moved.read_until_closed().await, "");
     wait_until("the healthy node names the fault", async || {
+        // A region of two gives up its majority only for a node that blocks writes.
+        nodes[0].create_session().await;
         let excluded = nodes[0].status().await.unwrap().in_sync.unwrap().excluded;
         matches!(excluded[..], [node] if node.fault() == NodeFault::Disk)
     })
