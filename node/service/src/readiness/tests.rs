@@ -4,7 +4,10 @@ use sojourn_model::session::ReplicaId;
 use sojourn_proto::cluster::v1::NodeFault;
 
 use super::problem::Problem;
-use super::verdict::{LOG_WRITE_AGE_MAX, OUT_OF_SYNC_GRACE_PERIOD, Observation, ReadinessEvaluator, Verdict};
+use super::verdict::{
+    FREEZE_DURATION_MIN, LOG_WRITE_AGE_MAX, OUT_OF_SYNC_GRACE_PERIOD, Observation, ReadinessEvaluator,
+    Verdict,
+};
 
 fn excluded() -> Observation {
     Observation { sync_problem: Some(Problem::Excluded(NodeFault::Slow)), ..Observation::default() }
@@ -36,6 +39,13 @@ fn ready_node_tolerates_each_brief_exclusion() {
     let verdict = evaluator.evaluate(excluded(), half * 6);
     assert_eq!(verdict.reasons(), ["the node is excluded from its region's in-sync set (slow)"]);
     assert!(verdict.disconnects_clients());
+}
+
+#[test]
+fn node_that_was_frozen_gets_no_grace_period() {
+    let mut evaluator = ReadinessEvaluator::default();
+    assert!(evaluator.evaluate(Observation::default(), Duration::ZERO).is_ready());
+    assert!(!evaluator.evaluate(excluded(), FREEZE_DURATION_MIN).is_ready());
 }
 
 #[test]

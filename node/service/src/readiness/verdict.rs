@@ -13,6 +13,8 @@ use super::problem::Problem;
 /// How long a node stays ready while it is excluded or behind. It forwards requests meanwhile, which hurts
 /// clients less than closing their connections.
 pub(super) const OUT_OF_SYNC_GRACE_PERIOD: Duration = Duration::from_millis(700);
+/// A gap this long between two observations means that the process was frozen, and already out of sync meanwhile.
+pub(super) const FREEZE_DURATION_MIN: Duration = Duration::from_secs(3);
 /// How long a log write may be outstanding before the disk counts as stalled.
 pub(super) const LOG_WRITE_AGE_MAX: Duration = Duration::from_secs(1);
 
@@ -88,7 +90,8 @@ impl Verdict {
 /// Turns successive observations into verdicts.
 #[derive(Default)]
 pub(super) struct ReadinessEvaluator {
-    was_ready: bool,
+    /// The time of the previous verdict, if the node was ready then.
+    ready_at: Option<Duration>,
     out_of_sync_since: Option<Duration>,
 }
 
@@ -104,7 +107,7 @@ impl ReadinessEvaluator {
         self.out_of_sync_since =
             observation.sync_problem.as_ref().map(|_| self.out_of_sync_since.unwrap_or(now));
         let is_brief = self.out_of_sync_since.is_some_and(|since| now < since + OUT_OF_SYNC_GRACE_PERIOD);
-        let is_tolerated = self.was_ready && is_brief;
+        let is_tolerated = is_brief && self.ready_at.is_some_and(|at| now < at + FREEZE_DURATION_MIN);
         // A node that rejects requests anyway is expected to be out of sync.
         if !is_tolerated && !problems.iter().any(Problem::rejects_requests) {
             problems.extend(observation.sync_problem);
@@ -113,7 +116,7 @@ impl ReadinessEvaluator {
         if problems.is_empty() && observation.is_rejecting_requests {
             problems.push(Problem::Starting);
         }
-        self.was_ready = problems.is_empty();
+        self.ready_at = problems.is_empty().then_some(now);
         Verdict { problems, local_fault, may_own_partitions, region: observation.region }
     }
 }
