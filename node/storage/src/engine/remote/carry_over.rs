@@ -8,10 +8,10 @@ use sojourn_model::session::carry_over::{CarryOver, carry_over, is_displaced_whi
 use sojourn_model::session::{Key, SessionView};
 
 use super::merge::MergeOutcome;
-use crate::engine::EngineError;
 use crate::engine::disk::corrupt_record_error;
 use crate::engine::partition::PartitionState;
 use crate::engine::shared::EngineShared;
+use crate::engine::{Engine, EngineError};
 
 const DISPLACED_BYTES_MAX: usize = 16 << 20;
 
@@ -20,6 +20,16 @@ const DISPLACED_BYTES_MAX: usize = 16 << 20;
 pub(in crate::engine) struct DisplacedRecords {
     records: BTreeMap<Key, Bytes>,
     bytes: usize,
+    evicted_count: u64,
+}
+
+impl Engine {
+    /// Unstable. Returns how many displaced Redis keys this node has dropped for lack of memory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn abandoned_carry_over_count(&self) -> u64 {
+        self.shared.displaced_records.lock().evicted_count
+    }
 }
 
 impl DisplacedRecords {
@@ -30,6 +40,7 @@ impl DisplacedRecords {
             && let Some((_, evicted)) = self.records.pop_first()
         {
             self.bytes -= evicted.len();
+            self.evicted_count += 1;
         }
         self.records.insert(key, record);
     }
@@ -78,5 +89,20 @@ impl EngineShared {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_beyond_the_limit_are_dropped_and_counted() {
+        let record = Bytes::from(vec![0; DISPLACED_BYTES_MAX / 2]);
+        let mut displaced = DisplacedRecords::default();
+        for number in [1, 2, 2, 3] {
+            displaced.insert(Key([number; 16]), record.clone());
+        }
+        assert_eq!((displaced.bytes, displaced.evicted_count), (DISPLACED_BYTES_MAX, 1));
     }
 }
