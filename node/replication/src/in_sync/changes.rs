@@ -147,8 +147,9 @@ impl InSyncMachine {
     fn select_members(&self, complaints: &Complaints) -> Option<Nodes> {
         let is_member = self.is_member(self.me);
         let is_settled = complaints.0.is_empty() && self.set.members == self.roster.nodes;
-        // An excluded node leaves the decision to the members.
-        if is_settled || !is_member && self.reaches_deciding_member() {
+        // An excluded node leaves the decision to the members, unless all that it reaches are faulty.
+        let is_sound_member = |(id, _)| self.is_member(id) && !complaints.admits_fault(id);
+        if is_settled || !is_member && self.reports().any(is_sound_member) {
             return None;
         }
         let reachable = self.reachable_nodes();
@@ -160,7 +161,10 @@ impl InSyncMachine {
         // No healthy majority exists, so tolerate slow nodes. This is why overload evicts nobody.
         let fatal = complaints.fatal();
         let connected = complaints.admit(fatal.evict(remaining), &reachable);
-        let may_be_minority = self.may_minority_serve() && (is_member || self.has_waited_for_links());
+        // The fault of this node may be the reason why its links have closed.
+        let may_be_minority = self.may_minority_serve()
+            && self.local_fault.is_none()
+            && (is_member || self.has_waited_for_links());
         let is_blocked = self.now >= self.unblocked_at.max(self.awake_since) + BLOCKED_MAJORITY_WAIT;
         if may_be_minority && is_member && is_blocked && healthy.contains(&self.me) && healthy != connected {
             return Some(healthy);

@@ -182,6 +182,19 @@ fn one_of_two_nodes_continues_alone() {
 }
 
 #[test]
+fn faulty_one_of_two_nodes_does_not_take_over() {
+    for (healthy, faulty) in [(1, 2), (2, 1)] {
+        let mut region = Region::new(2, true);
+        region.handle(faulty, Input::LocalFault(Some(NodeFault::Disk)));
+        region.disconnect(1, 2);
+        run(&mut region, 1_000);
+        region.connect_all();
+        run(&mut region, 1_000);
+        assert_eq!(region.readers(), [healthy]);
+    }
+}
+
+#[test]
 fn shutdown_causes_no_stall_and_counts_as_no_eviction() {
     let mut region = Region::new(3, false);
     region.handle(1, Input::Leave);
