@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from tests.support.node import Node
-from tests.support.polling import wait_until
+from tests.support.polling import DEADLINE_S, wait_until
 from tests.support.ports import reserve_ports
 from tests.support.processes import run, running, wait_for_server
 from tests.support.wan import Wan
@@ -74,14 +74,23 @@ class Cluster(ExitStack):
 
     def start(self, config: str = "", *, with_wan: bool = False) -> Self:
         """Runs each node as a child process, so that tests can signal it or replace its binary."""
+        self.configure(config, with_wan=with_wan)
+        for node in self.nodes:
+            node.start(self.binaries)
+        for node in self.nodes:
+            node.wait_until_ready()
+        self.settle()
+        return self
+
+    def configure(self, config: str = "", *, with_wan: bool = False) -> None:
+        """Writes each node's files, and starts no node."""
         sojourn = self.binaries / "sojourn"
         addresses = {node: f"127.0.0.1:{node.grpc_port}" for node in self.nodes}
         run(sojourn, "prepare", self.data, *(f"{node.region}/{node.name}={addresses[node]}" for node in self.nodes))
         created = run(sojourn, "api-key", "create", "shop", "--file", self.data / "api-keys.toml", "--json")
         self.api_key = json.loads(created)["key"]
         self.certificates = self.data / "clients/operator"
-        self.command = [sojourn, "--endpoints", addresses[self.nodes[0]], "--ca", self.certificates / "ca.pem"]
-        self.command += ["--cert", self.certificates / "client.pem", "--key", self.certificates / "client.key"]
+        self.command = self.command_at(self.nodes[0])
         routes = {}
         if with_wan:
             self.wan = self.enter_context(closing(Wan()))
@@ -91,19 +100,20 @@ class Cluster(ExitStack):
             text = NODE_CONFIG.format(cluster=self, node=node, seeds=list((addresses | remote).values()))
             text += "".join(f'node.routes.{peer.region}.{peer.name} = "{route}"\n' for peer, route in remote.items())
             node.config.write_text(text + config)
-            node.start(self.binaries)
-        for node in self.nodes:
-            node.wait_until_ready()
-        self.settle()
-        return self
+
+    def command_at(self, node: Node) -> list[object]:
+        """The CLI with the options that connect it to this node."""
+        files = self.certificates
+        credentials = ["--ca", files / "ca.pem", "--cert", files / "client.pem", "--key", files / "client.key"]
+        return [self.binaries / "sojourn", "--endpoints", f"127.0.0.1:{node.grpc_port}", *credentials]
 
     def cli(self, *words: str) -> str:
         return run(*self.command, *words).strip()
 
-    def settle(self) -> None:
+    def settle(self, timeout: float = DEADLINE_S) -> None:
         what = "all nodes are ready and linked, and their replicas agree"
         # The CLI fails while replicas differ.
-        wait_until(what, self._is_settled, interval=0.2, ignore=(AssertionError,))
+        wait_until(what, self._is_settled, timeout=timeout, interval=0.2, ignore=(AssertionError,))
 
     def _is_settled(self) -> bool:
         views = json.loads(self.cli("status", "--digests", "--json"))["nodes"]

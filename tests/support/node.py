@@ -28,6 +28,8 @@ class Node:
         self.grpc_port, self.operations_port, self.redis_port, self.api_port = ports
         self.cleanup = cleanup
         self.is_serving = False
+        # A command that executes sojournd in a changed environment.
+        self.launcher: Sequence[object] = ()
 
     def connect(self) -> Client:
         return Client(self.redis_port)
@@ -43,7 +45,8 @@ class Node:
 
     def start(self, binaries: Path) -> None:
         self.binaries = binaries
-        self.process = self.cleanup.enter_context(running(binaries / "sojournd", "--config", self.config, log=self.log))
+        command = [*self.launcher, binaries / "sojournd", "--config", self.config]
+        self.process = self.cleanup.enter_context(running(*command, log=self.log))
         self.cleanup.callback(self.process.kill)
 
     def wait_until_ready(self) -> None:

@@ -3,7 +3,7 @@
 import ssl
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
@@ -19,7 +19,9 @@ class RedisServer(NamedTuple):
 
 
 @contextmanager
-def running_redis(*settings: str, tls: ssl.SSLContext | None = None, sentinel: bool = False) -> Iterator[RedisServer]:
+def running_redis(
+    *settings: str, tls: ssl.SSLContext | None = None, sentinel: bool = False, launcher: Sequence[object] = ()
+) -> Iterator[RedisServer]:
     """`settings` are lines of redis.conf. If they name certificates, `tls` is the context of a client."""
     port = reserve_ports()
     with tempfile.TemporaryDirectory(prefix="sojourn-redis-") as directory:
@@ -30,7 +32,7 @@ def running_redis(*settings: str, tls: ssl.SSLContext | None = None, sentinel: b
         config = Path(directory, "redis.conf")
         config.write_text("\n".join(lines) + "\n")
         log = Path(directory, "log")
-        with running("redis-server", config, *(["--sentinel"] if sentinel else []), log=log) as process:
+        with running(*launcher, "redis-server", config, *(["--sentinel"] if sentinel else []), log=log) as process:
             try:
                 wait_for_server(process, log, lambda: responds_to_ping(port, tls))
                 yield RedisServer(port, process)

@@ -75,6 +75,19 @@ def biome() -> Path:
     return npm("@biomejs/biome@2.6.11") / ".bin/biome"
 
 
+def maven(*artifacts: str) -> str:
+    """Returns a class path with these artifacts, without their dependencies."""
+
+    def install(directory: Path) -> None:
+        goal = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy"
+        for artifact in artifacts:
+            run("mvn", "--batch-mode", goal, f"-Dartifact={artifact}", f"-DoutputDirectory={directory}", cwd=directory)
+
+    if not (shutil.which("mvn") and shutil.which("javac")):
+        apt("maven", "default-jdk-headless")
+    return f"{cached('maven', artifacts, install)}/*"
+
+
 def pip(python: Path, *arguments: object) -> None:
     run(sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", "--python", python, *arguments)
 

@@ -1,0 +1,89 @@
+// Preloaded into a server to shift its wall clock, and to fill or stall its disk. shim.py controls it.
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <sys/time.h>
+#include <sys/uio.h>
+#include <time.h>
+#include <unistd.h>
+
+#define NS_PER_S 1000000000
+
+enum disk { HEALTHY, FULL, STALLED };
+
+struct faults {
+    int64_t clock_offset_ns;
+    int64_t disk;
+};
+
+static const struct faults no_faults;
+static const volatile struct faults *faults = &no_faults;
+static int (*real_clock_gettime)(clockid_t, struct timespec *);
+
+__attribute__((constructor)) static void map_faults(void) {
+    int file = open(getenv("SHIM_FAULTS"), O_RDONLY);
+    faults = mmap(NULL, sizeof *faults, PROT_READ, MAP_SHARED, file, 0);
+    if (faults == MAP_FAILED) abort();
+    close(file);
+    real_clock_gettime = dlsym(RTLD_NEXT, "clock_gettime");
+}
+
+int clock_gettime(clockid_t clock, struct timespec *now) {
+    // Allocators read the clock before the constructor has run.
+    int result = real_clock_gettime ? real_clock_gettime(clock, now) : syscall(SYS_clock_gettime, clock, now);
+    if (result == 0 && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE)) {
+        int64_t ns = now->tv_sec * NS_PER_S + now->tv_nsec + faults->clock_offset_ns;
+        *now = (struct timespec){ns / NS_PER_S, ns % NS_PER_S};
+    }
+    return result;
+}
+
+int gettimeofday(struct timeval *result, void *zone) {
+    struct timespec now;
+    clock_gettime(CLOCK_REALTIME, &now);
+    TIMESPEC_TO_TIMEVAL(result, &now);
+    return zone ? syscall(SYS_gettimeofday, NULL, zone) : 0;
+}
+
+time_t time(time_t *result) {
+    struct timespec now;
+    clock_gettime(CLOCK_REALTIME, &now);
+    if (result) *result = now.tv_sec;
+    return now.tv_sec;
+}
+
+// Blocks while the disk is stalled. Sockets and the server's log are not on the disk.
+static int disk_accepts(int file) {
+    struct stat status;
+    if (faults->disk == HEALTHY || file <= STDERR_FILENO || fstat(file, &status) || !S_ISREG(status.st_mode)) return 1;
+    while (faults->disk == STALLED) usleep(10000);
+    if (faults->disk == HEALTHY) return 1;
+    errno = ENOSPC;
+    return 0;
+}
+
+ssize_t write(int file, const void *data, size_t size) {
+    return disk_accepts(file) ? syscall(SYS_write, file, data, size) : -1;
+}
+
+ssize_t writev(int file, const struct iovec *parts, int count) {
+    return disk_accepts(file) ? syscall(SYS_writev, file, parts, count) : -1;
+}
+
+ssize_t pwrite64(int file, const void *data, size_t size, off64_t offset) {
+    return disk_accepts(file) ? syscall(SYS_pwrite64, file, data, size, offset) : -1;
+}
+
+int fsync(int file) {
+    return disk_accepts(file) ? syscall(SYS_fsync, file) : -1;
+}
+
+int fdatasync(int file) {
+    return disk_accepts(file) ? syscall(SYS_fdatasync, file) : -1;
+}

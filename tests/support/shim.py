@@ -1,0 +1,44 @@
+"""Clock and disk faults for single processes."""
+
+import struct
+from enum import IntEnum
+from pathlib import Path
+
+from tests.support import tools
+from tests.support.processes import run
+
+SOURCE = Path(__file__).with_suffix(".c")
+# One field of `struct faults`.
+FIELD = struct.Struct("q")
+
+
+class Disk(IntEnum):
+    HEALTHY = 0
+    FULL = 1
+    STALLED = 2
+
+
+def _compile(directory: Path) -> None:
+    run("cc", "-O2", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o", directory / "shim.so", SOURCE, "-ldl")
+
+
+class Shim:
+    """Changes apply immediately to all processes whose command starts with `launcher`."""
+
+    def __init__(self, file: Path) -> None:
+        self.file = file
+        file.write_bytes(bytes(2 * FIELD.size))
+        library = tools.cached("shim", SOURCE.read_text(), _compile) / "shim.so"
+        self.launcher = ["env", f"LD_PRELOAD={library}", f"SHIM_FAULTS={file}"]
+
+    def set_clock_offset(self, seconds: float) -> None:
+        self._set_field(0, round(seconds * 1e9))
+
+    def set_disk(self, state: Disk) -> None:
+        self._set_field(1, state)
+
+    def _set_field(self, index: int, value: int) -> None:
+        # The processes have mapped the file, so it must not be truncated.
+        with self.file.open("r+b") as file:
+            file.seek(index * FIELD.size)
+            file.write(FIELD.pack(value))
