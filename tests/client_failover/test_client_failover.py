@@ -4,6 +4,7 @@ import signal
 import time
 from collections.abc import Iterator
 from functools import partial
+from itertools import chain
 from pathlib import Path
 
 import pytest
@@ -40,7 +41,9 @@ def has_rejoined(node: Node) -> bool:
 
 def test_rolling_restart_fails_no_command(cluster: Cluster) -> None:
     applications = [Application(cluster, library) for library in LIBRARIES]
-    for node in cluster.nodes * 3:
+    # Jedis moves to the node that was restarted last, so a fixed order might never restart a node that it uses.
+    for node in chain(cluster.nodes, (application.node() for application in applications * 2)):
+        assert node
         print(f"\nRestarting {node.name}, used by {[it.library for it in applications if it.node() is node]}", end=" ")
         node.stop()
         node.start(cluster.binaries)
