@@ -108,9 +108,12 @@ def write_in_the_future(region: Region, _: Ledger) -> None:
     region.target.shim.set_clock_offset(30 * DAY_S)
     with network.partitioned(region.target, region.others):
         node.restart()
-        with node.connect() as client:
-            for index in range(50):
-                client.text("SET", f"future:{index}", 0, "EX", 1_800)
+        with ExitStack() as stack:
+            # One of five nodes lacks some partitions. Writes to those time out, so each has its own connection.
+            clients = [stack.enter_context(node.connect()) for _ in range(50)]
+            for index, client in enumerate(clients):
+                client.send([("SET", f"future:{index}", 0, "EX", 1_800)])
+            assert "OK" in [client.read() for client in clients]
         node.stop()
 
 
