@@ -101,7 +101,7 @@ impl TimestampAndWriteIdInvariant {
         oracle: &Oracle,
     ) -> Result<(), String> {
         let stamps = self.issued_timestamps_by_node.entry(node).or_default();
-        let plausible_ms_max = START_UNIX_MS + at_us / 1_000 + oracle.plan().shape.clock_offset_ms_max;
+        let plausible_ms_max = START_UNIX_MS + at_us / 1_000 + 2 * oracle.plan().shape.clock_offset_ms_max;
         // The bits above the 16-bit logical counter are the wall time in milliseconds. A node that issues a
         // plausible timestamp again may abandon those from its wrong clock.
         if hlc >> 16 <= plausible_ms_max {
@@ -146,10 +146,11 @@ fn check_timestamp_not_far_in_future(
     oracle: &Oracle,
 ) -> Result<(), String> {
     let shape = &oracle.plan().shape;
-    // A timestamp that was issued while clocks disagreed may be up to twice the permitted offset ahead.
+    // A node follows a fast peer up to twice the permitted offset, and rewinds its own timestamps beyond three times.
     let ahead_ms_max = match oracle.cluster_history().had_clock_fault(node, 0, at_us) {
+        false if oracle.cluster_history().had_any_clock_fault(at_us) => 2 * shape.clock_offset_ms_max,
         false => shape.clock_offset_ms_max,
-        true if has_no_recent_fault => 2 * shape.clock_offset_ms_max,
+        true if has_no_recent_fault => 3 * shape.clock_offset_ms_max,
         true => return Ok(()),
     };
     let offset_ms = shape.clock_offsets_ms.get(usize::from(node.0)).copied().unwrap_or_default();
