@@ -20,6 +20,7 @@ impl ReplicationContext {
     pub(crate) async fn control_tombstone_collection(self: Arc<Self>, engine: Arc<Engine>) {
         let mut warn_at = self.env.clock.monotonic() + WARNING_INTERVAL;
         loop {
+            self.allow_collection_while_alone(&engine).await;
             let start = self.env.clock.now();
             let mut round = CollectionRound::new(start.monotonic);
             let is_complete =
@@ -36,6 +37,17 @@ impl ReplicationContext {
                 self.warn_about_pause(&round);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn allow_collection_while_alone(&self, engine: &Engine) {
+        let is_alone = || self.state.lock().core.topology().peers().is_empty();
+        if is_alone() {
+            engine.allow_tombstone_collection_until(u64::MAX);
+            while is_alone() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            engine.allow_tombstone_collection_until(0);
         }
     }
 
