@@ -45,6 +45,8 @@ pub(super) struct MembershipCore {
     pub(super) abstain_from_elections_until: Mutex<Duration>,
     /// The data format that a new node must support. Zero until the cluster has switched to format 8.
     pub(super) required_data_format: AtomicU32,
+    /// The last peer that was reported to have a newer layout.
+    pub(super) peer_ahead: watch::Sender<ReplicaId>,
 }
 
 /// The result of submitting a change to the local Raft instance.

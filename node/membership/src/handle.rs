@@ -123,6 +123,12 @@ impl MembershipHandle {
         self.membership_core.address_exchange.mark_peer_disconnected(replica);
     }
 
+    /// Unstable. Reports that `peer` has a layout that Raft has not delivered to this node.
+    #[doc(hidden)]
+    pub fn catch_up_with(&self, peer: ReplicaId) {
+        self.membership_core.peer_ahead.send_replace(peer);
+    }
+
     /// Unstable. Rejects future join requests from new nodes that do not support the data format `format`.
     #[doc(hidden)]
     pub fn require_data_format(&self, format: u32) {

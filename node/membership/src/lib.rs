@@ -19,6 +19,7 @@ mod addresses;
 mod admission;
 mod announce;
 mod bootstrap;
+mod catch_up;
 mod change;
 mod cluster_key;
 mod compat;

@@ -23,6 +23,8 @@ pub(super) struct MembershipPublisher {
     /// The path of this node's cluster key file, for log and error messages.
     pub(super) cluster_key_path: String,
     pub(super) committed_state: watch::Receiver<Arc<ClusterState>>,
+    /// A committed state from another node, which may be ahead of `committed_state`.
+    pub(super) fetched_state: watch::Receiver<Arc<ClusterState>>,
     pub(super) raft_metrics: watch::Receiver<RaftMetrics>,
     pub(super) address_book: watch::Receiver<AddressBook>,
     pub(super) membership_sender: watch::Sender<Arc<Membership>>,
@@ -37,6 +39,7 @@ impl MembershipPublisher {
             self.publish_if_changed();
             let changed = tokio::select! {
                 changed = self.committed_state.changed() => changed,
+                Ok(()) = self.fetched_state.changed() => Ok(()),
                 changed = self.raft_metrics.changed() => changed,
                 changed = self.address_book.changed() => changed,
             };
@@ -47,7 +50,9 @@ impl MembershipPublisher {
     }
 
     fn publish_if_changed(&mut self) {
-        let state = self.committed_state.borrow_and_update().clone();
+        let applied = self.committed_state.borrow_and_update().clone();
+        let fetched = self.fetched_state.borrow_and_update().clone();
+        let state = if fetched.epoch > applied.epoch { fetched } else { applied };
         let metrics = self.raft_metrics.borrow_and_update().clone();
         let book = self.address_book.borrow_and_update().clone();
         if let Err(fatal) = &metrics.running_state {

@@ -204,7 +204,9 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
     let raft =
         Raft::new(to_raft_id(local_replica_id), raft_config, network, log_store.clone(), state_machine).await;
     let raft = raft.map_err(|fatal| MembershipError::Stopped { detail: fatal.to_string() })?;
+    let (fetched_state_sender, fetched_state) = watch::channel(stored_state.clone());
     let publisher = MembershipPublisher {
+        fetched_state,
         local_replica_id,
         cluster_key_path: local_node.key_file.clone(),
         committed_state: committed_state.clone(),
@@ -216,6 +218,7 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
     let (peer_verifier, last_leader_contact_at, abstain_from_elections_until) = Default::default();
     let core = Arc::new(MembershipCore {
         required_data_format: 0.into(),
+        peer_ahead: watch::Sender::default(),
         raft,
         local_replica_id,
         local_node,
@@ -243,6 +246,14 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
     handle.spawn_worker(
         "membership reconciler",
         reconcile::run_reconciler(core.clone(), join_candidate.clone()),
+    );
+    handle.spawn_worker(
+        "membership catch-up",
+        super::catch_up::fetch_state_from_peers_ahead(
+            core.clone(),
+            join_candidate.clone(),
+            fetched_state_sender,
+        ),
     );
     handle.spawn_worker("membership elections", election_backoff::run_election_backoff(core.clone()));
     handle.spawn_background_task(

@@ -57,10 +57,7 @@ impl Replication {
 
 impl ReplicationContext {
     fn spawn_until_shutdown(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        let shutdown = self.shutdown_token.clone();
-        self.spawn(name, async move {
-            shutdown.run_until_cancelled(task).await;
-        });
+        self.env.spawn.spawn_worker_until(name, &self.shutdown_token, task);
     }
 }
 
@@ -297,6 +294,10 @@ impl MembershipReporter for MembershipHandle {
 
     fn link_lost(&self, peer: ReplicaId) {
         self.rediscover_peer(peer);
+    }
+
+    fn layout_outdated(&self, peer: ReplicaId) {
+        self.catch_up_with(peer);
     }
 
     fn data_format_required(&self, format: u32) {

@@ -36,6 +36,10 @@ impl ReplicationContext {
             let write = self.state.lock().ack_waiters.oldest_write(now);
             self.handle_input(CoreInput::Tick(DriverWaits { probes, write }));
             self.expire_forwarded_commands();
+            let ahead = self.state.lock().core.in_sync().neighbor_with_newer_layout();
+            if let Some(neighbor) = ahead {
+                self.sync_and_link_loss_reporter.layout_outdated(neighbor);
+            }
         }
     }
 

@@ -193,6 +193,18 @@ impl InSyncMachine {
         self.neighbors.values().any(|neighbor| !neighbor.leases.link.pending.is_empty())
     }
 
+    /// Returns a neighbor whose grant has waited for a newer layout for longer than Raft normally takes.
+    pub(crate) fn neighbor_with_newer_layout(&self) -> Option<ReplicaId> {
+        let is_overdue = |grant: &PendingGrant| {
+            grant.awaited_layout_version > self.roster.layout_version
+                && self.now >= grant.received_at + LEASE_DURATION / 2
+        };
+        self.neighbors
+            .iter()
+            .find(|(_, neighbor)| neighbor.leases.link.pending.iter().any(is_overdue))
+            .map(|(id, _)| *id)
+    }
+
     /// Grants are not stored on disk, so any neighbor may have one from just before this process started.
     pub(super) fn assume_leases_of_previous_process(&mut self) {
         for neighbor in self.neighbors.values_mut() {
