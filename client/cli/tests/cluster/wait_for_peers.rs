@@ -55,7 +55,6 @@ async fn node_at_a_new_address_waits_until_peers_in_all_regions_dial_it_and_then
     let settings = [("node", "listen", NEW_ADDRESS), ("api", "health_listen", HEALTH)];
     let _node = ExtraNode::take_over(&cluster, "eu-2", &settings);
 
-    await_response(HEALTH, "", |response| response == READY).await;
     await_response(HEALTH, "max_lag=1m&wait_for_peers", |response| {
         assert!(response.starts_with("503 "), "{response}");
         ["eu-1", "us-1", "us-2"]
@@ -63,6 +62,8 @@ async fn node_at_a_new_address_waits_until_peers_in_all_regions_dial_it_and_then
             .all(|peer| response.contains(&format!("for {peer} to dial this node")))
     })
     .await;
+
+    assert!(readyz(HEALTH, "").await.unwrap().starts_with("503 "), "an undialable node must not be admitted");
 
     is_resolvable.store(true, Ordering::Relaxed);
     await_response(HEALTH, "max_lag=1m&wait_for_peers", |response| response == READY).await;

@@ -1,6 +1,6 @@
 //! Decides when a restarted node is back in the cluster, so that a rolling restart may stop the next node.
 //!
-//! A node can serve as soon as it has dialed its peers. They may still be unable to dial it, for example
+//! A node serves once its region has admitted it. Other regions may still be unable to dial it, for example
 //! because DNS returns its previous address, and then cannot forward requests to it. The wait ends when every
 //! running peer has dialed this node and this node has caught up with each of them. It never starts again.
 //!
