@@ -139,7 +139,18 @@ impl InSyncMachine {
     }
 
     pub(super) fn may_minority_serve(&self) -> bool {
-        let is_allowed = self.is_minority_allowed || self.set.is_forced || !self.roster.tolerates_a_failure();
+        let is_in_contact = |id| {
+            self.neighbors.get(&id).is_none_or(|neighbor| {
+                neighbor.is_linked
+                    && neighbor
+                        .leases
+                        .last_answered_request_at()
+                        .is_some_and(|at| self.now < at + MAJORITY_CONTACT_TTL)
+            })
+        };
+        let is_allowed = self.is_minority_allowed
+            || self.set.is_forced
+            || self.roster.is_exempt_from_majority(is_in_contact);
         is_allowed && self.now >= self.majority_elsewhere_until
     }
 }

@@ -40,7 +40,10 @@ impl Roster {
             && 2 * self.next_voters.intersection(nodes).count() >= self.next_voters.len()
     }
 
-    pub(super) fn tolerates_a_failure(&self) -> bool {
-        self.voters.len() >= 3
+    /// Returns whether the region is so small that it could survive no failure if it needed a majority. While it
+    /// grows beyond that, this applies only to a node that is in contact with half of the next voters.
+    pub(super) fn is_exempt_from_majority(&self, is_in_contact: impl Fn(ReplicaId) -> bool) -> bool {
+        let contact_count = || self.next_voters.iter().filter(|id| is_in_contact(**id)).count();
+        self.voters.len() < 3 && (self.next_voters.len() < 3 || 2 * contact_count() >= self.next_voters.len())
     }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use sojourn_proto::cluster::v1::InSyncState;
 
-use super::region::Region;
-use crate::in_sync::{Input, NodeFault};
+use super::region::{Region, nodes};
+use crate::in_sync::{Input, NodeFault, Roster};
 
 /// Runs the region with a client that keeps writing. `delay_ms` gives the latency from one node to another.
 fn run_with_delays(region: &mut Region, ms: u64, delay_ms: impl Fn(u16, u16) -> u64) {
@@ -192,6 +192,18 @@ fn faulty_one_of_two_nodes_does_not_take_over() {
         run(&mut region, 1_000);
         assert_eq!(region.readers(), [healthy]);
     }
+}
+
+#[test]
+fn region_that_grows_to_three_nodes_does_not_split() {
+    let mut region = Region::new(3, false);
+    let roster =
+        Roster { nodes: nodes(1..=3), voters: nodes([1, 2]), next_voters: nodes(1..=3), ..Roster::default() };
+    region.ids().for_each(|id| region.handle(id, Input::Roster(roster.clone())));
+    isolate(&mut region, 1);
+    run(&mut region, 2_000);
+    assert_eq!(region.readers(), [2, 3]);
+    assert!(region.is_safe());
 }
 
 #[test]
