@@ -21,6 +21,8 @@ use crate::plan::{FaultClass, Plan, PlannedFault};
 use crate::record::RunEvent;
 use crate::run_error::SimulationAborted;
 
+const REMOVAL_RETRY_MS: u64 = 500;
+
 /// Starts, advances and ends the plan's faults as simulated time passes.
 pub(super) struct FaultScheduler {
     pending_faults: VecDeque<(usize, PlannedFault)>,
@@ -73,6 +75,14 @@ impl FaultScheduler {
                     has_duration_elapsed,
                     active_fault,
                 });
+            } else if planned.fault.class() == FaultClass::RemoveNode && planned.lasts_ms > REMOVAL_RETRY_MS {
+                // Few plans have a removal, so it waits for a node that another fault is still using.
+                let start_at_ms = planned.start_at_ms + REMOVAL_RETRY_MS;
+                let retry =
+                    PlannedFault { start_at_ms, lasts_ms: planned.lasts_ms - REMOVAL_RETRY_MS, ..planned };
+                let position =
+                    self.pending_faults.partition_point(|(_, next)| next.start_at_ms <= start_at_ms);
+                self.pending_faults.insert(position, (fault_index, retry));
             }
         }
         let observed_faults = world.fault_layer.take_faults_with_observed_effect();
