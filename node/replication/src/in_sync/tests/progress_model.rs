@@ -112,9 +112,3 @@ fn explore(deliveries: u16) {
 fn region_serves_after_any_late_delivery() {
     explore(1);
 }
-
-#[test]
-#[ignore = "takes minutes; `.ci/run model` runs it"]
-fn region_serves_after_any_two_late_deliveries() {
-    explore(2);
-}

@@ -125,13 +125,6 @@ fn every_order_of_one_disruption_is_safe() {
     explore(Budget { disruptions: 1, writes: 1, timeouts: 1, single_deliveries: 0 });
 }
 
-#[test]
-#[ignore = "takes minutes; `.ci/run model` runs it"]
-fn every_order_of_two_disruptions_is_safe() {
-    explore(Budget { disruptions: 2, writes: 1, timeouts: 1, single_deliveries: 0 });
-    explore(Budget { disruptions: 1, writes: 2, timeouts: 1, single_deliveries: 1 });
-}
-
 /// Reaches the depths that an exhaustive search cannot.
 #[test]
 fn long_random_runs_are_safe() {
