@@ -360,7 +360,7 @@ fn find_reason_to_replace_record(
 /// Returns whether the record has no room for both the write and its tombstones.
 ///
 /// The storage engine normally prunes tombstones long before. It cannot if a client replaces most of a very large
-/// key at once, or until a rolling upgrade to data format 8 has finished.
+/// key in one command, or until a rolling upgrade to data format 8 has finished.
 fn would_overflow(key: &KeyInTransaction<'_>, content: &KeyContent<'_>, record: &Bytes) -> bool {
     let changes = &key.pending_changes;
     if record.len() <= SMALL_RECORD_BYTES_MAX || !changes.is_content_written {

@@ -91,7 +91,7 @@ impl InSyncMachine {
         }
     }
 
-    /// Returns whether a majority is in sync, as far as this node can tell.
+    /// Returns whether a majority is in sync, as far as this node knows.
     pub(crate) fn knows_of_majority(&self) -> bool {
         let complaints = self.complaints();
         let mut healthy = self.responsive_nodes();
@@ -129,7 +129,7 @@ impl InSyncMachine {
         // The reports that caused the last eviction may still be on their way to this node.
         let is_premature = !members.is_subset(&self.set.members)
             && self.reports().any(|(id, report)| members.contains(&id) && report.set != self.set);
-        // A node learns of its own fault first. Only the others can tell whether they have the same one.
+        // A node learns of its own fault first. Only the others know whether they have the same one.
         let is_up_to_others = evicted.contains(&self.me) && self.reaches_deciding_member();
         if is_informed
             && !is_premature

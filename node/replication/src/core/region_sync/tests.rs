@@ -141,7 +141,7 @@ fn isolated_node_learns_of_its_eviction_through_another_region() {
     assert!(net.nodes[&1].core.may_serve_local_data_until() < net.now);
     net.disconnect(1, 4);
     run_with_leases_for(&mut net, Duration::from_secs(3));
-    assert_eq!(eligible_readers(&net), NODES, "by default, a node that cannot tell keeps serving");
+    assert_eq!(eligible_readers(&net), NODES, "by default, a fully isolated node keeps serving");
 }
 
 #[test]
