@@ -1,4 +1,4 @@
-//! Fetches the committed cluster state through another node.
+//! Fetches the committed cluster state from another node.
 //!
 //! The nodes of a region serve only under the same layout. A node that the Raft leader cannot reach would
 //! otherwise stay excluded from its region after a rebalancing.
@@ -6,28 +6,32 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use sojourn_base::transport::ExpectedPeerIdentity;
 
+use super::ClusterState;
 use super::core::MembershipCore;
-use super::{ClusterState, JoinCandidate, join};
 
-/// Each request adds an entry to the Raft log.
-const REQUEST_INTERVAL_MIN: Duration = Duration::from_millis(500);
+const REQUEST_INTERVAL_MIN: Duration = Duration::from_millis(200);
 
-/// Sends the state of each peer that is reported to be ahead to `fetched_state`.
-pub(super) async fn fetch_state_from_peers_ahead(
-    core: Arc<MembershipCore>,
-    candidate: JoinCandidate,
-    fetched_state: watch::Sender<Arc<ClusterState>>,
-) {
-    let candidate = JoinCandidate { keeps_weight: true, ..candidate };
+impl MembershipCore {
+    pub(super) fn newest_state(&self) -> Arc<ClusterState> {
+        let fetched = self.fetched_state.borrow().clone();
+        std::cmp::max_by_key(fetched, self.committed_state.borrow().clone(), |state| state.epoch)
+    }
+}
+
+/// Fetches the state of each peer that is reported to be ahead.
+pub(super) async fn fetch_state_from_peers_ahead(core: Arc<MembershipCore>) {
     let mut peer_ahead = core.peer_ahead.subscribe();
     while peer_ahead.changed().await.is_ok() {
         let peer = *peer_ahead.borrow();
-        let address = core.membership_watch.borrow().nodes.get(&peer).map(|node| node.address.clone());
-        // A join request changes nothing for a member, and every release responds with its committed state.
-        match join::try_join_once(address.as_slice(), &candidate, &core.peer_clients).await {
-            Ok((_, state)) => drop(fetched_state.send_replace(Arc::new(state))),
+        let Some(node) = core.membership_watch.borrow().nodes.get(&peer).cloned() else { continue };
+        let expect = ExpectedPeerIdentity::Node { name: node.name, region: node.region };
+        match core.peer_clients.fetch_state(&node.address, expect, core.local_replica_id).await {
+            Ok(Some(state)) if state.epoch > core.newest_state().epoch => {
+                core.fetched_state.send_replace(Arc::new(state));
+            }
+            Ok(_) => {}
             Err(error) => sojourn_base::debug!(%peer, %error, "cannot fetch the cluster state from a peer"),
         }
         tokio::time::sleep(REQUEST_INTERVAL_MIN).await;

@@ -47,6 +47,8 @@ pub(super) struct MembershipCore {
     pub(super) required_data_format: AtomicU32,
     /// The last peer that was reported to have a newer layout.
     pub(super) peer_ahead: watch::Sender<ReplicaId>,
+    /// A committed state from another node, which may be ahead of `committed_state`.
+    pub(super) fetched_state: watch::Sender<Arc<ClusterState>>,
 }
 
 /// The result of submitting a change to the local Raft instance.

@@ -92,13 +92,32 @@ impl PeerClients {
         local_replica: ReplicaId,
         announcements: Vec<Announcement>,
     ) -> Result<MeetResponse, MembershipError> {
-        let replica_id = local_replica.0.into();
-        let request = MeetRequest {
-            cluster_id: self.cluster_id.clone(),
-            replica_id,
-            announcements,
-            epoch: self.membership_epoch(),
-        };
+        let request =
+            MeetRequest { replica_id: local_replica.0.into(), announcements, ..MeetRequest::default() };
+        self.meet(address, expect, request).await
+    }
+
+    /// Returns the newest cluster state that the node at `address` knows, or `None` if its release cannot send it.
+    pub(super) async fn fetch_state(
+        &self,
+        address: &str,
+        expect: ExpectedPeerIdentity,
+        local_replica: ReplicaId,
+    ) -> Result<Option<ClusterState>, MembershipError> {
+        let request =
+            MeetRequest { replica_id: local_replica.0.into(), wants_state: true, ..MeetRequest::default() };
+        let state = self.meet(address, expect, request).await?.state;
+        Ok((!state.is_empty()).then(|| disk::decode_json(&state)).transpose()?)
+    }
+
+    async fn meet(
+        &self,
+        address: &str,
+        expect: ExpectedPeerIdentity,
+        request: MeetRequest,
+    ) -> Result<MeetResponse, MembershipError> {
+        let request =
+            MeetRequest { cluster_id: self.cluster_id.clone(), epoch: self.membership_epoch(), ..request };
         let mut client = self.client_for_address(address, expect.clone());
         match await_response_with_timeout(self.request_timeout, client.meet(request)).await {
             Ok(response) => Ok(response),

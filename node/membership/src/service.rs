@@ -89,7 +89,8 @@ impl MembershipService for MembershipServiceImpl {
 
     async fn meet(&self, request: Request<MeetRequest>) -> Result<Response<MeetResponse>, Status> {
         let (name, region) = authenticate_node(&request)?;
-        let MeetRequest { cluster_id, replica_id, announcements: received, epoch } = request.into_inner();
+        let MeetRequest { cluster_id, replica_id, announcements: received, epoch, wants_state } =
+            request.into_inner();
         self.check_cluster_id(&cluster_id)?;
         let core = &self.core;
         let key_fingerprint =
@@ -103,13 +104,23 @@ impl MembershipService for MembershipServiceImpl {
         // A valid certificate is not enough to announce other nodes' addresses. A caller that is not a known
         // member may announce only its own address.
         let is_member = is_known_member(&core.membership_watch.borrow(), &caller, epoch)?;
+        if wants_state {
+            let state =
+                is_member.then(|| encode_payload(&*core.newest_state())).transpose()?.unwrap_or_default();
+            return Ok(Response::new(MeetResponse { state, ..MeetResponse::default() }));
+        }
         let is_about_caller = |received: &Announcement| received.replica_id == replica_id;
         let received =
             received.into_iter().filter(|received| is_member || is_about_caller(received)).collect();
         core.address_exchange.receive_address_announcements(caller.claimed_replica_id, received);
         let announcements = encode_address_announcements(&core.address_exchange.address_book.borrow());
         let replica_id = u32::from(core.local_replica_id.0);
-        Ok(Response::new(MeetResponse { replica_id, key_fingerprint, announcements }))
+        Ok(Response::new(MeetResponse {
+            replica_id,
+            key_fingerprint,
+            announcements,
+            ..MeetResponse::default()
+        }))
     }
 
     async fn append_entries(&self, request: Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {

@@ -219,6 +219,7 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
     let core = Arc::new(MembershipCore {
         required_data_format: 0.into(),
         peer_ahead: watch::Sender::default(),
+        fetched_state: fetched_state_sender,
         raft,
         local_replica_id,
         local_node,
@@ -247,14 +248,7 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
         "membership reconciler",
         reconcile::run_reconciler(core.clone(), join_candidate.clone()),
     );
-    handle.spawn_worker(
-        "membership catch-up",
-        super::catch_up::fetch_state_from_peers_ahead(
-            core.clone(),
-            join_candidate.clone(),
-            fetched_state_sender,
-        ),
-    );
+    handle.spawn_worker("membership catch-up", super::catch_up::fetch_state_from_peers_ahead(core.clone()));
     handle.spawn_worker("membership elections", election_backoff::run_election_backoff(core.clone()));
     handle.spawn_background_task(
         "membership silence",

@@ -187,7 +187,7 @@ impl MembershipService for StartupService {
             .map(|newcomer| &newcomer.local_node)
             .ok_or_else(node_starting_status)?;
         let key_fingerprint = local.key_fingerprint.map(KeyFingerprint::to_bytes).unwrap_or_default().into();
-        Ok(Response::new(MeetResponse { replica_id: 0, key_fingerprint, announcements: Vec::new() }))
+        Ok(Response::new(MeetResponse { key_fingerprint, ..MeetResponse::default() }))
     }
 
     async fn append_entries(&self, request: Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {

@@ -249,3 +249,18 @@ async fn node_with_id_but_no_raft_state_rejoins_with_same_id() {
     assert_eq!(view.nodes.len(), 3, "the node must be assigned the same replica ID");
     assert_eq!(machines[2].membership().replica_id(), ReplicaId(3));
 }
+
+#[tokio::test(start_paused = true)]
+async fn missed_state_is_fetched_from_a_peer_without_a_leader() {
+    let mut machines = start_cluster(3, 3).await;
+    let [leader, behind, ahead] = [0, 1, 2].map(|offset| (leader_index(&machines) + offset) % 3);
+    machines[behind].network.block_inbound(&machines[behind].local_node.advertise);
+    let replica = machines[ahead].membership().replica_id();
+    machines[leader].membership().propose(&MembershipChange::SetState { replica, state: NodeState::Draining }).await.unwrap();
+    let has_change = |view: &Membership| view.nodes[&replica].state != NodeState::Active;
+    machines[ahead].wait_until("the change is committed", has_change).await;
+    machines[leader].stop().await;
+    assert!(!has_change(&machines[behind].membership().current_membership()));
+    machines[behind].membership().catch_up_with(replica);
+    machines[behind].wait_until("the change is fetched", has_change).await;
+}
