@@ -1,6 +1,7 @@
 //! This node's view of its region for Redis commands: who owns each partition, and whether the local replicas
 //! may be read. The rules are in `in_sync`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use parking_lot::RwLock;
@@ -33,6 +34,7 @@ pub enum PartitionOwner {
 struct PartitionRoute {
     owner: PartitionOwner,
     has_local_replica: bool,
+    lacks_current_replica: bool,
 }
 
 /// A snapshot of how Redis requests are routed in this region. It lists the node that commits each
@@ -42,6 +44,7 @@ pub struct PartitionOwnershipView {
     pub(super) read_and_write_leases: RedisLeaseState,
     in_sync_members: Nodes,
     in_sync_hash: u64,
+    unavailable_groups: BTreeSet<Nodes>,
     partition_routes: Vec<PartitionRoute>,
     has_other_regions: bool,
     all_region_peers_accept_redis_writes: bool,
@@ -87,6 +90,12 @@ impl PartitionOwnershipView {
     /// node knows.
     pub fn claims_partition_ownership(&self, replica: ReplicaId) -> bool {
         self.read_and_write_leases.nodes_claiming_partition_ownership.contains(&replica)
+    }
+
+    /// Unstable. Returns whether only excluded nodes may have the partition's latest writes.
+    #[doc(hidden)]
+    pub fn lacks_current_replica(&self, partition: Partition) -> bool {
+        self.partition_routes.get(usize::from(partition.0)).is_some_and(|route| route.lacks_current_replica)
     }
 
     /// Unstable. Returns whether `replica` is in the region's in-sync set.
@@ -151,19 +160,24 @@ impl PartitionOwnershipState {
         let members = core.in_sync().members();
         let topology = core.topology();
         let in_sync_hash = core.in_sync().set_and_placement_hash();
+        let unavailable_groups = core.in_sync().unavailable_groups();
         // Most events change nothing. Check under the read lock first, because the write lock blocks all
         // requests.
         let is_current = |view: &PartitionOwnershipView| {
-            view.read_and_write_leases == leases && view.in_sync_hash == in_sync_hash
+            view.read_and_write_leases == leases
+                && view.in_sync_hash == in_sync_hash
+                && view.unavailable_groups == unavailable_groups
         };
         if !is_new_topology && is_current(&self.owners_and_leases.read()) {
             return;
         }
         let mut view = self.owners_and_leases.write();
         let owners_changed = view.read_and_write_leases.nodes_claiming_partition_ownership
-            != leases.nodes_claiming_partition_ownership;
+            != leases.nodes_claiming_partition_ownership
+            || view.unavailable_groups != unavailable_groups;
         if owners_changed || is_new_topology {
-            view.partition_routes = compute_partition_routes(&leases, &topology.layout(), topology);
+            view.partition_routes =
+                compute_partition_routes(&leases, &unavailable_groups, &topology.layout(), topology);
             let peers = topology.peers();
             let is_local = |peer: &&ReplicaId| topology.region_of(**peer) == Some(topology.region());
             view.has_other_regions = !peers.iter().all(|peer| is_local(&peer));
@@ -175,6 +189,7 @@ impl PartitionOwnershipState {
         view.read_and_write_leases = leases;
         view.in_sync_members.clone_from(members);
         view.in_sync_hash = in_sync_hash;
+        view.unavailable_groups = unavailable_groups;
         drop(view);
         self.view_change_notifier.notify_waiters();
     }
@@ -186,6 +201,7 @@ impl PartitionOwnershipState {
 /// The owner is the first replica in this region that claims ownership.
 fn compute_partition_routes(
     leases: &RedisLeaseState,
+    unavailable_groups: &BTreeSet<Nodes>,
     layout: &Layout,
     topology: &Topology,
 ) -> Vec<PartitionRoute> {
@@ -196,8 +212,12 @@ fn compute_partition_routes(
         false => None,
     };
     let route = |regions: &sojourn_model::placement::RegionReplicas| {
-        let replicas = regions.get(topology.region()).map_or(&[][..], Vec::as_slice);
+        let lacks_current_replica =
+            !unavailable_groups.is_empty() && unavailable_groups.contains(&topology.regional_group(regions));
+        let replicas =
+            regions.get(topology.region()).filter(|_| !lacks_current_replica).map_or(&[][..], Vec::as_slice);
         PartitionRoute {
+            lacks_current_replica,
             owner: replicas.iter().find_map(owner).unwrap_or(PartitionOwner::Unowned),
             has_local_replica: replicas.contains(&me),
         }

@@ -94,15 +94,17 @@ impl Topology {
     /// Returns the nodes of this region, from which its in-sync set is chosen.
     pub(super) fn roster(&self) -> Roster {
         let replicas_in = |partitions: &[RegionReplicas]| -> Nodes {
-            let replicas = partitions.iter().filter_map(|regions| regions.get(&self.local_region)).flatten();
-            replicas.copied().filter(|replica| !self.is_removed(*replica)).collect()
+            partitions.iter().flat_map(|regions| self.regional_group(regions)).collect()
         };
         let neighbors = self.node_regions.keys().copied().filter(|id| self.is_peer_in_same_region(*id));
         let nodes: Nodes = neighbors.chain([self.local_origin.replica]).collect();
         let serving = replicas_in(&self.layout.partitions);
         let next_voters =
             self.layout.next.as_ref().map(|next| replicas_in(&next.partitions)).unwrap_or_default();
+        let excluded_max = serving.len().saturating_sub(1) / 2;
+        let groups = self.layout.partitions.iter().map(|regions| self.regional_group(regions));
         Roster {
+            separable_groups: groups.filter(|group| (1..=2 * excluded_max).contains(&group.len())).collect(),
             awaits_first_partitions: serving.is_empty() && !next_voters.is_empty(),
             voters: if serving.is_empty() { nodes.clone() } else { serving },
             next_voters,
@@ -110,6 +112,17 @@ impl Topology {
             layout_version: self.layout.version,
             placement_hash: self.region_placement_hash,
         }
+    }
+
+    /// Returns those of a partition's replicas that are in this region and have not been removed.
+    pub(crate) fn regional_group(&self, regions: &RegionReplicas) -> Nodes {
+        regions
+            .get(&self.local_region)
+            .into_iter()
+            .flatten()
+            .copied()
+            .filter(|id| !self.is_removed(*id))
+            .collect()
     }
 
     /// Returns the other nodes in this region that serve a partition's reads.

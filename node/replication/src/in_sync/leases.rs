@@ -35,6 +35,8 @@ pub(super) struct Leases {
     granted: Option<(InSyncSet, Duration)>,
     active: Lease,
     last_answered_request_at: Option<Duration>,
+    /// The `set_number` of the last grant whose listed writes have arrived.
+    applied_set_number: u64,
     link: LinkLeases,
 }
 
@@ -69,6 +71,8 @@ struct Lease {
 struct PendingGrant {
     lease: Lease,
     withdraws_claim: bool,
+    /// The number of the grantor's set, or 0 if the list cannot settle a backlog.
+    set_number: u64,
     missing: PartitionVectors,
     awaited_layout_version: u64,
     received_at: Duration,
@@ -89,6 +93,14 @@ impl Leases {
 
     pub(super) fn granted_until(&self) -> Duration {
         self.granted.as_ref().map_or(Duration::ZERO, |(_, until)| *until)
+    }
+
+    pub(super) fn was_granted_under(&self, set: &InSyncSet) -> bool {
+        self.granted.as_ref().is_some_and(|(granted_under, _)| granted_under == set)
+    }
+
+    pub(super) fn applied_set_number(&self) -> u64 {
+        self.applied_set_number
     }
 
     pub(super) fn last_answered_request_at(&self) -> Option<Duration> {
@@ -323,6 +335,12 @@ impl InSyncMachine {
         let is_same_placement = grant.layout_version == self.roster.layout_version
             || grant.region_placement_hash == self.roster.placement_hash;
         let is_usable = grant.is_granted && is_same_set && is_same_placement;
+        let set_number = match &neighbor.report {
+            Some(report) if is_same_placement && !self.roster.separable_groups.is_empty() => {
+                report.set.number
+            }
+            _ => 0,
+        };
         let requested_at = Duration::from_micros(grant.request_sent_at_us).min(self.now);
         let leases = &mut neighbor.leases;
         let exclusions = grant.times_requester_was_down;
@@ -348,6 +366,7 @@ impl InSyncMachine {
         leases.enqueue(PendingGrant {
             lease: if is_usable { lease } else { Lease::default() },
             withdraws_claim: grant.grantor_partition_claim_id == 0,
+            set_number,
             missing: grant.writes_required_before_use,
             awaited_layout_version: if is_same_placement { 0 } else { grant.layout_version },
             received_at: self.now,
@@ -373,6 +392,7 @@ impl InSyncMachine {
                 if grant.lease.expires_at > self.now {
                     leases.active = grant.lease;
                 }
+                leases.applied_set_number = grant.set_number;
                 leases.link.has_applied_first_list = true;
                 leases.link.pending.pop_front();
             }

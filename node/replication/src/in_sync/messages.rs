@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use sojourn_model::session::ReplicaId;
 
-use super::{InSyncSet, NodeFault};
+use super::{Backlogs, InSyncSet, NodeFault};
 use crate::vectors::PartitionVectors;
 
 /// The faults that one node observes, which may include its own. `Unspecified` marks a node that has
@@ -24,6 +24,7 @@ pub(crate) enum Message {
 pub(crate) struct Report {
     pub(crate) set: InSyncSet,
     pub(crate) faults: Faults,
+    pub(crate) backlogs: Backlogs,
     /// Whether the sender has acknowledged entries of the recipient that it has not applied yet.
     pub(crate) has_deferred_entries: bool,
 }

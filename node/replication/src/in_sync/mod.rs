@@ -9,6 +9,8 @@
 //! 3. A write is acknowledged under those leases, once every member that replicates it has applied it.
 //! 4. The first lease under a set lists the grantor's writes, and takes effect when they have arrived.
 //!
+//! Rule 4 needs a member that has the writes. `backlogs` finds the partitions for which there may be none.
+//!
 //! Progress depends on which sets are proposed. Each node reports the faults that it observes (`detector`).
 //! Members then evict the nodes that explain the reports, and admit those that have recovered (`selection`,
 //! `changes`). Nothing here needs a disk, Raft or another region.
@@ -18,6 +20,7 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
+mod backlogs;
 mod changes;
 mod detector;
 mod leases;
@@ -35,6 +38,7 @@ use std::time::Duration;
 use sojourn_model::session::{Origin, Partition, ReplicaId, VersionVector};
 pub(crate) use sojourn_proto::cluster::v1::NodeFault;
 
+pub(crate) use self::backlogs::Backlogs;
 pub use self::detector::NEIGHBOR_TIMEOUT;
 use self::detector::Suspicion;
 pub use self::leases::LEASE_DURATION;
@@ -105,6 +109,7 @@ pub(crate) struct InSyncMachine {
     me: ReplicaId,
     roster: Roster,
     set: InSyncSet,
+    backlogs: Backlogs,
     neighbors: BTreeMap<ReplicaId, Neighbor>,
     /// The monotonic time of the last input.
     now: Duration,
@@ -212,6 +217,7 @@ impl InSyncMachine {
         // Grants come before any change of the claim, because they must not report one that is unpublished.
         self.answer_held_requests(surroundings, outbox);
         self.activate_leases(surroundings);
+        self.update_backlogs();
         self.detect_faults(surroundings);
         if self.is_started {
             self.review_set();
@@ -317,11 +323,16 @@ impl InSyncMachine {
             let is_current = |sent: &Report| {
                 sent.set == self.set
                     && sent.faults == self.faults
+                    && sent.backlogs == self.backlogs
                     && sent.has_deferred_entries == has_deferred_entries
             };
             if !neighbor.sent_report.as_ref().is_some_and(is_current) {
-                let report =
-                    Report { set: self.set.clone(), faults: self.faults.clone(), has_deferred_entries };
+                let report = Report {
+                    set: self.set.clone(),
+                    faults: self.faults.clone(),
+                    backlogs: self.backlogs.clone(),
+                    has_deferred_entries,
+                };
                 neighbor.sent_report = Some(report.clone());
                 outbox.push((*id, Message::Report(report)));
             }

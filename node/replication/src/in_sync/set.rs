@@ -25,6 +25,8 @@ pub(crate) struct Roster {
     pub(crate) voters: Nodes,
     /// The voters after the rebalancing that is in progress. Empty if there is none.
     pub(crate) next_voters: Nodes,
+    /// The groups of nodes that replicate a partition, if two majorities need not share one of those nodes.
+    pub(crate) separable_groups: BTreeSet<Nodes>,
     /// Whether the region is new, and still copies its data from other regions.
     pub(crate) awaits_first_partitions: bool,
     pub(crate) layout_version: u64,

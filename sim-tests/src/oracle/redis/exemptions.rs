@@ -63,14 +63,15 @@ impl<'a> RegionState<'a> {
         crashed > 0 && crashed + left_out >= self.replica_count()
     }
 
-    /// Exception 1: the region continues although every replica of a partition is impaired. The replica that then
-    /// serves, possibly in another region, has only the writes that have arrived there.
+    /// Exception 5: a region that lets a minority serve continues although every replica of a partition is impaired. The
+    /// replica that then serves, possibly in another region, has only the writes that have arrived there.
     fn may_serve_without_current_replica(&self) -> bool {
         let replicas = self.replica_count();
         let may_leave_out_all = replicas <= self.dispensable_count();
         let has_stopped_node = self.count(|node| self.has(Impairment::Stopped(node))) > 0;
-        self.impaired_count() >= replicas
-            && (may_leave_out_all || self.may_minority_serve() && has_stopped_node)
+        self.may_minority_serve()
+            && self.impaired_count() >= replicas
+            && (may_leave_out_all || has_stopped_node)
     }
 
     fn may_minority_serve(&self) -> bool {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use sojourn_base::env::{Rng, SharedRng};
 use sojourn_proto::cluster::v1::InSyncState;
 
 use super::region::{Region, nodes};
@@ -214,4 +215,55 @@ fn shutdown_causes_no_stall_and_counts_as_no_eviction() {
     assert!(region.node(1).machine.has_left());
     assert_eq!((region.owners(), region.readers()), (vec![2], vec![2, 3]));
     assert!(region.nodes.iter().all(|node| node.machine.status().evictions_total == 0));
+}
+
+fn connect_only(region: &mut Region, connected: &[u16]) {
+    region.ids().filter(|id| !connected.contains(id)).for_each(|id| isolate(region, id));
+    connected.iter().for_each(|a| connected.iter().for_each(|b| region.connect(*a, *b)));
+}
+
+#[test]
+fn partition_is_served_only_by_a_replica_with_all_writes() {
+    let mut region = Region::with_replicas(5, 3, false);
+    let steps: [(&[u16], &[u16]); 7] = [
+        (&[1, 4, 5], &[1]),
+        (&[2, 4, 5], &[]),
+        (&[2, 3, 4, 5], &[]),
+        (&[1, 2, 3, 4, 5], &[1, 2, 3]),
+        // Node 3 gets the writes of node 1 through node 2.
+        (&[1, 2, 4, 5], &[1, 2]),
+        (&[2, 3, 4, 5], &[2, 3]),
+        (&[3, 4, 5], &[3]),
+    ];
+    for (connected, readers) in steps {
+        connect_only(&mut region, connected);
+        run(&mut region, 4_000);
+        assert_eq!(region.readers(), readers, "{connected:?}");
+        assert!(region.is_safe());
+    }
+}
+
+#[test]
+fn replicas_that_fail_in_turn_cause_no_stale_read() {
+    for seed in 0..30 {
+        let rng = SharedRng::from_seed(seed);
+        let pick = |max: u16| rng.with(|rng| rng.random_range(1..=max));
+        let (size, replica_count) = if seed % 2 == 0 { (5, 3) } else { (3, 2) };
+        let mut region = Region::with_replicas(size, replica_count, false);
+        for _ in 0..10 {
+            let absent = [pick(size), pick(2 * size)];
+            let slow = pick(2 * size);
+            connect_only(&mut region, &Vec::from_iter((1..=size).filter(|id| !absent.contains(id))));
+            run_with_delays(&mut region, pick(2_500).into(), |from, to| {
+                if [from, to].contains(&slow) { 400 } else { 25 }
+            });
+        }
+        region.connect_all();
+        run(&mut region, 9_000);
+        // No backlog remains, so the region tolerates any single failure again.
+        isolate(&mut region, pick(replica_count));
+        run(&mut region, 1_500);
+        assert_eq!(region.acknowledged_at, region.now, "seed {seed}");
+        assert!(region.is_safe(), "seed {seed}");
+    }
 }

@@ -1,4 +1,4 @@
-//! A region of in-sync machines with ordered links and one partition, which every node replicates.
+//! A region of in-sync machines with ordered links and one partition.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -23,6 +23,7 @@ enum Frame {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Replica {
     applied: VersionVector,
+    stores_nothing: bool,
     /// The neighbor whose writes this replica acknowledges without applying them.
     pub(super) defers: Option<u16>,
     pub(super) cannot_dial: BTreeSet<u16>,
@@ -34,7 +35,7 @@ impl Surroundings for Replica {
     }
 
     fn lacks(&self, _: Partition, writes: &VersionVector) -> bool {
-        !includes_all_writes(&self.applied, writes)
+        !self.stores_nothing && !includes_all_writes(&self.applied, writes)
     }
 
     fn vector(&self, _: Partition) -> VersionVector {
@@ -93,15 +94,21 @@ pub(super) fn nodes(ids: impl IntoIterator<Item = u16>) -> Nodes {
 impl Region {
     /// Returns a region in which all nodes are members and have leases.
     pub(super) fn new(size: u16, is_minority_allowed: bool) -> Self {
+        Self::with_replicas(size, size, is_minority_allowed)
+    }
+
+    /// Like [`Self::new`], but only the first `replica_count` nodes store the partition.
+    pub(super) fn with_replicas(size: u16, replica_count: u16, is_minority_allowed: bool) -> Self {
         let mut region =
             Self { nodes: vec![Node::default(); size.into()], is_minority_allowed, ..Self::default() };
+        region.ids().for_each(|id| region.node_mut(id).replica.stores_nothing = id > replica_count);
         region.ids().for_each(|id| region.restart(id));
         region.connect_all();
         for _ in 0..10 {
             region.pass(Duration::from_millis(100), &[]);
             region.deliver_while(|_, _, _| true);
         }
-        assert_eq!(region.readers(), Vec::from_iter(region.ids()));
+        assert_eq!(region.readers(), Vec::from_iter(1..=replica_count));
         region.acknowledged_at = region.now;
         region
     }
@@ -121,7 +128,14 @@ impl Region {
     /// Starts a new process without links. It keeps its data, and forgets its set and its grants.
     pub(super) fn restart(&mut self, id: u16) {
         self.ids().for_each(|other| self.disconnect(id, other));
-        let roster = Roster { nodes: nodes(self.ids()), voters: nodes(self.ids()), ..Roster::default() };
+        let group = nodes(self.ids().filter(|id| !self.node(*id).replica.stores_nothing));
+        let separable_groups = (group.len() < self.nodes.len()).then_some(group).into_iter().collect();
+        let roster = Roster {
+            separable_groups,
+            nodes: nodes(self.ids()),
+            voters: nodes(self.ids()),
+            ..Roster::default()
+        };
         let machine = InSyncMachine::new(ReplicaId(id), roster, Duration::from_secs(4), self.now);
         let node = self.node_mut(id);
         let origin = Origin { replica: ReplicaId(id), incarnation: node.origin.incarnation + 1 };
@@ -197,7 +211,7 @@ impl Region {
             }
             Frame::Writes(writes) => {
                 let seq = writes.get(&self.node(from).origin);
-                if self.node(to).replica.defers != Some(from) {
+                if self.node(to).replica.defers != Some(from) && !self.node(to).replica.stores_nothing {
                     self.node_mut(to).replica.applied.merge(writes);
                 }
                 self.handle(to, Input::Recheck);
@@ -220,7 +234,10 @@ impl Region {
     }
 
     fn may_read(&self, id: u16) -> bool {
-        self.now < self.node(id).machine.lease_state().may_serve_local_reads_until
+        let Node { machine, replica, .. } = self.node(id);
+        self.now < machine.lease_state().may_serve_local_reads_until
+            && !replica.stores_nothing
+            && machine.unavailable_groups().is_empty()
     }
 
     pub(super) fn readers(&self) -> Vec<u16> {
@@ -232,6 +249,7 @@ impl Region {
         let is_owner = |id: &u16| {
             let state = self.node(*id).machine.lease_state();
             self.now < state.may_commit_writes_until
+                && self.may_read(*id)
                 && state.nodes_claiming_partition_ownership.first() == Some(&ReplicaId(*id))
         };
         self.ids().filter(is_owner).collect()

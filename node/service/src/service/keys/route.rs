@@ -22,7 +22,8 @@ const LAST_RESPONSE_WAIT: Duration = Duration::from_millis(200);
 
 impl RedisKeyService {
     /// Returns the replica that commits the partition's Redis writes in this region. If all of the region's
-    /// replicas are down, returns a replica in another region, cycling through them as `attempt` increases.
+    /// replicas are down and a minority may serve, returns a replica in another region, cycling through them as
+    /// `attempt` increases.
     pub(super) fn partition_owner(&self, partition: Partition, attempt: usize) -> PartitionOwner {
         let owner = self.replication.partition_owners_and_leases(self.monotonic_now()).owner(partition);
         if owner != PartitionOwner::Unowned {
@@ -36,10 +37,13 @@ impl RedisKeyService {
         };
         // A node without leases may be the one that is partitioned, while the region's replicas keep serving.
         let now = self.monotonic_now();
-        if replicas.iter().any(is_local) && !self.replication.partition_owners_and_leases(now).has_leases(now)
+        let region = self.replication.partition_owners_and_leases(now);
+        if replicas.iter().any(is_local)
+            && (!region.has_leases(now) || region.lacks_current_replica(partition))
         {
             return owner;
         }
+        drop(region);
         replicas.retain(|replica| self.replication.has_open_link(*replica));
         if replicas.is_empty() || replicas.iter().any(is_local) {
             return owner;
