@@ -21,7 +21,7 @@ use sojourn_storage::engine::{
 
 use super::config::ReplicationConfig;
 use super::core::{LocalStorageView, WallClockSanityLimits};
-use super::driver::{Replication, ReplicationContext};
+use super::driver::Replication;
 use super::replica::{
     ApplyBatchOutcome, CommittedEntries, KeysToCheckSubscription, LocalWriteSubscription, MembershipReporter,
     RecordWithVersionVectors, Replica, ReplicaError,
@@ -43,21 +43,12 @@ impl Replication {
         let replication =
             Self::start_with_replica(engine.clone(), membership, channels, reports, config, env);
         let context = &replication.context;
-        context.spawn_until_shutdown(
+        context.spawn_worker(
             "replication.redating",
             context.clone().redate_writes_after_clock_correction(engine.clone()),
         );
-        context.spawn_until_shutdown(
-            "replication.collection",
-            context.clone().control_tombstone_collection(engine),
-        );
+        context.spawn_worker("replication.collection", context.clone().control_tombstone_collection(engine));
         replication
-    }
-}
-
-impl ReplicationContext {
-    fn spawn_until_shutdown(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.env.spawn.spawn_worker_until(name, &self.shutdown_token, task);
     }
 }
 

@@ -86,7 +86,7 @@ use self::gaps::UnfilledGap;
 use self::link::Link;
 use self::priority::RecentHighPriorityLogEntries;
 use self::readiness::NodeReadinessTracker;
-use self::region_sync::RegionSync;
+use self::region_sync::{CoreOutput, RegionSync};
 use self::retire::OriginRetirementVotingRound;
 use self::staleness::PeerStalenessTracker;
 use self::sync::RebalancingSyncProgress;
@@ -330,6 +330,38 @@ impl ReplicationCore {
             Some(Effect::Send { to, message: message.into_control_message()? })
         };
         output.region_messages.into_iter().filter_map(send).chain(output.effects).collect()
+    }
+
+    /// Processes one input.
+    pub(crate) fn handle_input(
+        &mut self,
+        input: CoreInput,
+        now: ClockReading,
+        local_state: &dyn LocalStorageView,
+        rng: &mut StdRng,
+    ) -> CoreOutput {
+        let ClockReading { monotonic, wall_ms: wall_clock_ms } = now;
+        let mut context =
+            EventContext { now: monotonic, wall_clock_ms, local_state, rng, effects: Vec::new() };
+        // Check for a pause first, so that a message that was queued during the pause is not taken as
+        // current.
+        self.recover_if_process_was_paused(&mut context);
+        match input {
+            CoreInput::Event(event) => self.on_event(event, &mut context),
+            CoreInput::InSync(input) => self.run_in_sync(input, &context),
+            CoreInput::Received { from, link, message } => {
+                if self.current_link(from, link).is_some() {
+                    self.on_region_message(from, message, &mut context);
+                }
+            }
+            CoreInput::Tick(waits) => {
+                self.record_driver_waits(waits, &mut context);
+                self.on_tick(&mut context);
+            }
+        }
+        self.update_write_throttle(&mut context);
+        self.update_serving_deadline(&mut context);
+        self.take_output(context.effects)
     }
 
     fn on_event(&mut self, event: Event, context: &mut EventContext<'_>) {

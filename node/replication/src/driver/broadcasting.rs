@@ -39,12 +39,7 @@ impl ReplicationContext {
     /// Sends queued broadcasts to all connected peers until replication shuts down.
     pub(super) async fn send_broadcasts(self: Arc<Self>, mut queue: mpsc::Receiver<QueuedBroadcast>) {
         let mut batch = Vec::new();
-        while self
-            .shutdown_token
-            .run_until_cancelled(queue.recv_many(&mut batch, MESSAGES_PER_REQUEST_MAX))
-            .await
-            .is_some()
-        {
+        while queue.recv_many(&mut batch, MESSAGES_PER_REQUEST_MAX).await > 0 {
             for mut request in group_into_requests(batch.iter().map(|queued| queued.broadcast.clone())) {
                 request.caller = Some(self.caller_identity());
                 let sends = self

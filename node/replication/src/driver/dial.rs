@@ -61,9 +61,8 @@ impl ReplicationContext {
                     self.spawn("replication.dial", shared.maintain_link(node.replica));
                 }
             }
-            tokio::select! {
-                () = self.shutdown_token.cancelled() => return,
-                changed = membership.changed() => if changed.is_err() { return },
+            if membership.changed().await.is_err() {
+                return;
             }
         }
     }

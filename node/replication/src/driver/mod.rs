@@ -343,8 +343,8 @@ impl ReplicationContext {
     }
 
     /// Spawns a task that must run until replication shuts down.
-    fn spawn_worker(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.env.spawn.spawn_worker(name, self.shutdown_token.clone(), Box::pin(task));
+    pub(crate) fn spawn_worker(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.env.spawn.spawn_worker_until(name, &self.shutdown_token, task);
     }
 
     pub(crate) fn membership(&self) -> Arc<Membership> {

@@ -24,14 +24,7 @@ impl ReplicationContext {
         self: Arc<Self>,
         mut flush_requests: mpsc::UnboundedReceiver<oneshot::Sender<()>>,
     ) {
-        let push = async {
-            self.wait_until_cluster_has_peers(&mut flush_requests).await;
-            self.run_turns(flush_requests).await;
-        };
-        self.shutdown_token.run_until_cancelled(push).await;
-    }
-
-    async fn run_turns(self: &Arc<Self>, mut flush_requests: mpsc::UnboundedReceiver<oneshot::Sender<()>>) {
+        self.wait_until_cluster_has_peers(&mut flush_requests).await;
         let mut commits = self.local_replica.commits();
         let mut verdicts = FuturesUnordered::new();
         let requests = &self.partition_ownership.replicate_now_notifier;

@@ -27,7 +27,6 @@ impl ReplicationContext {
             let wake_at = self.state.lock().core.next_tick_at();
             let wait = wake_at.saturating_sub(self.env.clock.monotonic());
             tokio::select! {
-                () = self.shutdown_token.cancelled() => return,
                 () = tokio::time::sleep(wait.max(Duration::from_millis(1))) => {}
                 () = self.partition_ownership.timer_reschedule_notifier.notified() => continue,
             }
@@ -49,7 +48,6 @@ impl ReplicationContext {
         let mut partials = self.local_replica.partial_keys();
         loop {
             let keys = tokio::select! {
-                () = self.shutdown_token.cancelled() => return,
                 keys = partials.next() => keys,
                 // Retry the records that no replica could complete so far, and those from before the last
                 // restart.
@@ -68,10 +66,7 @@ impl ReplicationContext {
     pub(super) async fn run_idle_session_expiry_loop(self: Arc<Self>) {
         let mut idle_keys = self.local_replica.idle_keys();
         loop {
-            let keys = tokio::select! {
-                () = self.shutdown_token.cancelled() => return,
-                keys = idle_keys.next() => keys,
-            };
+            let keys = idle_keys.next().await;
             let me = self.local_origin.replica;
             let timeout = Duration::from_millis(self.config.fetch_timeout_ms);
             let fetch_heads = |replica, keys: Vec<Key>| {

@@ -10,12 +10,11 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sojourn_base::env::{ClockReading, StdRng};
 use sojourn_model::session::{Partition, ReplicaId};
 
 pub use self::acknowledge::WriteAckStatus;
 use self::surroundings::CoreSurroundings;
-use super::{Effect, Event, EventContext, LocalStorageView, PeerControlMessage, ReplicationCore, Topology};
+use super::{Effect, Event, EventContext, PeerControlMessage, ReplicationCore, Topology};
 use crate::in_sync::{InSyncMachine, Input, Message, Nodes, RedisLeaseState};
 use crate::vectors::PartitionVectors;
 
@@ -106,41 +105,17 @@ impl RegionSync {
 }
 
 impl ReplicationCore {
-    /// Processes one input.
-    pub(crate) fn handle_input(
-        &mut self,
-        input: CoreInput,
-        now: ClockReading,
-        local_state: &dyn LocalStorageView,
-        rng: &mut StdRng,
-    ) -> CoreOutput {
-        let ClockReading { monotonic, wall_ms: wall_clock_ms } = now;
-        let mut context =
-            EventContext { now: monotonic, wall_clock_ms, local_state, rng, effects: Vec::new() };
-        // Check for a pause first, so that a message that was queued during the pause is not taken as
-        // current.
-        self.recover_if_process_was_paused(&mut context);
-        match input {
-            CoreInput::Event(event) => self.on_event(event, &mut context),
-            CoreInput::InSync(input) => self.run_in_sync(input, &context),
-            CoreInput::Received { from, link, message } => {
-                if self.current_link(from, link).is_some() {
-                    self.on_region_message(from, message, &mut context);
-                }
-            }
-            CoreInput::Tick(waits) => {
-                self.region_sync.probe_delays = waits.probes;
-                self.region_sync.lagging_member =
-                    waits.write.and_then(|write| self.investigate_delayed_write(write, &mut context));
-                self.on_tick(&mut context);
-            }
-        }
-        self.update_write_throttle(&mut context);
-        self.update_serving_deadline(&mut context);
+    pub(super) fn record_driver_waits(&mut self, waits: DriverWaits, context: &mut EventContext<'_>) {
+        self.region_sync.probe_delays = waits.probes;
+        self.region_sync.lagging_member =
+            waits.write.and_then(|write| self.investigate_delayed_write(write, context));
+    }
+
+    pub(super) fn take_output(&mut self, effects: Vec<Effect>) -> CoreOutput {
         CoreOutput {
             has_in_sync_update: std::mem::take(&mut self.region_sync.has_update),
             region_messages: std::mem::take(&mut self.region_sync.outbox),
-            effects: context.effects,
+            effects,
         }
     }
 
@@ -193,7 +168,12 @@ impl ReplicationCore {
         self.run_in_sync(Input::Recheck, context);
     }
 
-    fn on_region_message(&mut self, from: ReplicaId, message: RegionMessage, context: &mut EventContext<'_>) {
+    pub(super) fn on_region_message(
+        &mut self,
+        from: ReplicaId,
+        message: RegionMessage,
+        context: &mut EventContext<'_>,
+    ) {
         match message {
             RegionMessage::InSync(message) => self.on_in_sync_message(from, message, context),
             RegionMessage::Evictions(evicted) => {
