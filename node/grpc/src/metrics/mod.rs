@@ -70,7 +70,7 @@ impl Metrics {
             "Records whose timestamps were moved back after this node's clock was corrected",
             count_to_f64(self.handler.coordinator.engine.redated_record_count()),
         );
-        page.add_counter("sojourn_carry_overs_abandoned", "Live Redis keys that another region recreated, and whose content this node had no memory to keep", count_to_f64(self.handler.coordinator.engine.abandoned_carry_over_count()));
+        page.add_counter("sojourn_carry_overs_abandoned", "Redis keys and writes that were dropped because another region concurrently rewrote or recreated the key", count_to_f64(self.handler.coordinator.engine.abandoned_carry_over_count()));
     }
 
     fn add_redis_metrics(&self, page: &mut MetricsPage) {

@@ -7,7 +7,8 @@
 //!
 //! An open-ended session can live longer, but only if it is used in every period, and that use lists it in
 //! the new record. After its principal ends it, the session can no longer be used, so it expires before the
-//! logout is forgotten.
+//! logout is forgotten. A Redis key without a TTL, or a session on an absent node, needs a tombstone instead, so
+//! the storage engine keeps expired records until a scan has written those.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 

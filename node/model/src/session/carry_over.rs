@@ -16,6 +16,7 @@ use super::{
     LiveSessionBody, RedisKeyGeneration, Register, Session, SessionState, SessionValidity, SessionView,
     SetMemberPresence,
 };
+use crate::command::{RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite};
 
 /// The first byte of the reserved set's member that stores [`Replaced`].
 const REPLACED_PREFIX: u8 = 2;
@@ -48,11 +49,13 @@ impl Replaced {
         })
     }
 
-    fn succeeding(predecessor: &Session, now_ms: u64) -> Self {
+    fn succeeding(predecessor: &Session, cause: RedisKeyCreationCause, now_ms: u64) -> Self {
+        let has_only_expired = cause != RedisKeyCreationCause::Compaction
+            && predecessor.liveness(now_ms) == SessionValidity::Expired;
         let created_ms = predecessor.birth.created.wall_ms();
         let created_before_ms = match &predecessor.root {
             SessionState::Revoked(revocation) => revocation.stamp.wall_ms().max(created_ms) + 1,
-            SessionState::Live(_) if predecessor.liveness(now_ms) == SessionValidity::Expired => {
+            SessionState::Live(_) if has_only_expired => {
                 Self::read(predecessor).map_or(created_ms, |earlier| earlier.created_before_ms)
             }
             SessionState::Live(_) => now_ms.max(created_ms + 1),
@@ -63,9 +66,14 @@ impl Replaced {
 
 impl LiveSessionBody {
     /// Records in a new generation which record its creator had.
-    pub(crate) fn record_predecessor(&mut self, predecessor: Option<&Session>, now_ms: u64) {
+    pub(crate) fn record_predecessor(
+        &mut self,
+        predecessor: Option<&Session>,
+        cause: RedisKeyCreationCause,
+        now_ms: u64,
+    ) {
         let mut member = vec![REPLACED_PREFIX];
-        if let Some(replaced) = predecessor.map(|it| Replaced::succeeding(it, now_ms)) {
+        if let Some(replaced) = predecessor.map(|it| Replaced::succeeding(it, cause, now_ms)) {
             write_varint(&mut member, replaced.created_before_ms);
             write_varint(&mut member, replaced.touched_until_ms);
         }
@@ -75,6 +83,26 @@ impl LiveSessionBody {
     fn principal(&self) -> &str {
         self.auth.winning_login().and_then(|login| login.value.as_ref()).map_or("", |auth| &auth.principal)
     }
+}
+
+/// Turns the recreation of a flushed key into a rewrite with the same generation. If the key has also expired, its
+/// copies in other regions would otherwise be carried past the flush. Returns `None` for any other write.
+#[must_use]
+pub fn recreate_as_rewrite(write: &RedisKeyWrite) -> Option<RedisKeyWrite> {
+    let RedisKeyAction::CreateOrReplace(birth) = &write.action else { return None };
+    (birth.creation_cause == RedisKeyCreationCause::WriteToAbsentKey).then(|| {
+        let mut birth = birth.clone();
+        birth.creation_cause = RedisKeyCreationCause::Compaction;
+        let mut observed_generation = write.observed_generation.next_for_key_creation(write.now_ms);
+        observed_generation.minor_version -= 1;
+        RedisKeyWrite { action: RedisKeyAction::CreateOrReplace(birth), observed_generation, ..write.clone() }
+    })
+}
+
+/// Returns whether a rewrite or a flush has replaced the copy of `successor` that was created at `created_ms`.
+#[must_use]
+pub fn has_replaced_copy(successor: &Session, created_ms: u64) -> bool {
+    Replaced::read(successor).is_some_and(|replaced| created_ms < replaced.created_before_ms)
 }
 
 /// What happens to a copy that a new generation has displaced.

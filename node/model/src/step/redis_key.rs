@@ -92,7 +92,7 @@ fn create_or_replace_key(
     let mut body = LiveSessionBody { last_seen_ms: write.now_ms, ..LiveSessionBody::default() };
     if format == WriteFormat::V8 && redis_key_generation != RedisKeyGeneration::NONE {
         let predecessor = existing.as_ref().filter(|it| it.birth.redis_key_generation < redis_key_generation);
-        body.record_predecessor(predecessor, write.now_ms);
+        body.record_predecessor(predecessor, birth.creation_cause, write.now_ms);
     }
     // The TTL in the creation metadata would lose to every concurrent write, even to an earlier one.
     let ttl_change = match write.ttl_change {

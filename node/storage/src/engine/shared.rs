@@ -63,6 +63,7 @@ pub(super) struct EngineShared {
     pub(super) foreign_write_count: AtomicU64,
     pub(super) displaced_records: Mutex<DisplacedRecords>,
     pub(super) tombstone_collection_until_ms: AtomicU64,
+    pub(super) logouts_applied_until_ms: AtomicU64,
     pub(super) redated_record_count: AtomicU64,
     pub(super) format_switch: FormatSwitch,
     pub(super) ended_session_cache: EndedSessionCache,

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_model::directory::decision::Decision;
+use sojourn_model::session::retention::RETENTION_AFTER_LAST_USE_MS;
 use sojourn_model::session::{Key, Partition, Session, SessionValidity, SessionView};
 use sojourn_replication::Consistency;
 use tokio::sync::Notify;
@@ -35,6 +36,8 @@ struct Scan {
     next_due_ms: u64,
     /// Ending an idle session needs every replica, so one failure postpones the others in its partition.
     may_ask_all_replicas: bool,
+    /// This node deletes its expired logouts after the scan, so it cannot leave their sessions to the first replica.
+    applies_expired_logouts: bool,
 }
 
 impl RequestCoordinator {
@@ -136,8 +139,14 @@ impl RequestCoordinator {
             // A namespace logout also ends the sessions that are created just after it.
             tokio::time::sleep(Duration::from_millis(self.engine.peer_clock_lead_max_ms())).await;
             let started_at = self.env.clock.monotonic();
-            let mut scan =
-                Scan { next_due_ms: self.env.clock.wall_ms() + SCAN_INTERVAL_MS, may_ask_all_replicas: true };
+            let started_ms = self.env.clock.wall_ms();
+            let mut has_seen_all_sessions = self.engine.may_collect_tombstones(started_ms);
+            let mut scan = Scan {
+                applies_expired_logouts: has_seen_all_sessions
+                    && self.engine.keeps_expired_logouts(started_ms),
+                next_due_ms: started_ms + SCAN_INTERVAL_MS,
+                may_ask_all_replicas: true,
+            };
             for partition in (0..self.policy_and_principal_partition().0).map(Partition) {
                 self.wait_until_serving().await;
                 if let Err(failure) = self.scan_partition(partition, &mut scan).await {
@@ -146,7 +155,12 @@ impl RequestCoordinator {
                         "cannot scan for ended sessions"
                     );
                     scan.next_due_ms = scan.next_due_ms.min(self.env.clock.wall_ms() + SCAN_RETRY_MS);
+                    has_seen_all_sessions = false;
                 }
+            }
+            if has_seen_all_sessions {
+                // A record gets no more logouts in the 100 days before it expires.
+                self.engine.mark_logouts_applied_until(started_ms + RETENTION_AFTER_LAST_USE_MS);
             }
             tokio::time::sleep(SCAN_PAUSE_MIN.max(self.env.clock.monotonic().saturating_sub(started_at)))
                 .await;
@@ -159,10 +173,19 @@ impl RequestCoordinator {
     async fn scan_partition(&self, partition: Partition, scan: &mut Scan) -> Result<(), Failure> {
         let mut after = None;
         scan.may_ask_all_replicas = true;
-        while self.is_first_replica_in_region(partition) {
+        while let Some(rank) = self.rank_in_region(partition)
+            && (rank == 0 || scan.applies_expired_logouts)
+        {
             let page = self.engine.scan(partition, after, RECORDS_PER_PAGE).await?;
             for (key, record) in &page {
-                self.scan_record(*key, record, scan).await?;
+                if rank == 0 {
+                    self.scan_record(*key, record, scan).await?;
+                } else if self.may_predate_expired_logout(
+                    &SessionView::open(record, &self.decode_limits)?,
+                    self.env.clock.wall_ms(),
+                ) {
+                    self.finalize_unread_session(*key, record).await?;
+                }
             }
             let Some((last, _)) = page.get(RECORDS_PER_PAGE - 1) else { break };
             after = Some(*last);
@@ -199,11 +222,12 @@ impl RequestCoordinator {
         Ok(())
     }
 
-    fn is_first_replica_in_region(&self, partition: Partition) -> bool {
+    /// Returns this node's position among the partition's replicas in its region.
+    fn rank_in_region(&self, partition: Partition) -> Option<usize> {
         let membership = self.router.membership();
         let replicas =
             membership.layout.replicas_for_reads(partition).and_then(|it| it.get(self.router.local_region()));
-        replicas.and_then(|replicas| replicas.first()) == Some(&self.router.local_replica())
+        replicas?.iter().position(|replica| *replica == self.router.local_replica())
     }
 
     /// A node that is catching up would judge sessions by stale records.

@@ -1,5 +1,6 @@
 //! Finds the logout, limit or policy that has ended a session whose record is still live.
 
+use sojourn_model::directory::period::PRINCIPAL_RECORD_TIME_BUCKET_MS;
 use sojourn_model::session::{AuthStateView, Key, RedisKeyGeneration, SessionView};
 
 use super::{Ending, SESSION_LIMIT_REASON, Step};
@@ -24,6 +25,54 @@ impl RequestCoordinator {
         {
             return Ok(Some(Ending::NamespaceLogout));
         }
+        match self.try_find_logout_as_of(view, key, auth, effective, now_ms, loaded)? {
+            None if self.may_predate_expired_logout(view, now_ms) => {
+                self.try_find_expired_logout(view, key, auth, effective, now_ms, loaded)
+            }
+            ending => Ok(ending),
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn may_predate_expired_logout(&self, view: &SessionView<'_>, now_ms: u64) -> bool {
+        now_ms.saturating_sub(view.created().wall_ms()) > PRINCIPAL_RECORD_TIME_BUCKET_MS
+            && self.engine.keeps_expired_logouts(now_ms)
+    }
+
+    /// Repeats the checks of all periods since the login, which a session on an absent node has missed. It must not
+    /// start earlier, because a login records only the logouts that are current at its time.
+    #[cold]
+    fn try_find_expired_logout(
+        &self,
+        view: &SessionView<'_>,
+        key: Key,
+        auth: Option<&AuthStateView<'_>>,
+        effective: &EffectivePolicy,
+        now_ms: u64,
+        loaded: &LoadedRecords,
+    ) -> AttemptResult<Option<Ending>> {
+        let login_ms = SessionView::open(view.record(), &self.decode_limits)?.login_written_at_ms()?;
+        let mut check_ms = login_ms.max(view.created().wall_ms());
+        while check_ms < now_ms {
+            if let Some(ending) = self.try_find_logout_as_of(view, key, auth, effective, check_ms, loaded)? {
+                return Ok(Some(ending));
+            }
+            check_ms += PRINCIPAL_RECORD_TIME_BUCKET_MS;
+        }
+        Ok(None)
+    }
+
+    /// Searches the logout records that are current at `now_ms`.
+    #[inline(always)]
+    fn try_find_logout_as_of(
+        &self,
+        view: &SessionView<'_>,
+        key: Key,
+        auth: Option<&AuthStateView<'_>>,
+        effective: &EffectivePolicy,
+        now_ms: u64,
+        loaded: &LoadedRecords,
+    ) -> AttemptResult<Option<Ending>> {
         let has_provider_logouts = effective.policy.has_provider_logouts;
         let records = &self.principals_and_policies;
         // A session that has ever had a login keeps at least an empty one, so other records need no search.

@@ -3,7 +3,8 @@
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::{Command, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite};
-use sojourn_model::session::{Dot, Key, Partition};
+use sojourn_model::session::carry_over::recreate_as_rewrite;
+use sojourn_model::session::{Dot, Key, Partition, SessionView};
 use sojourn_model::step::SessionCommandError;
 use sojourn_replication::core::FailoverStatus;
 use sojourn_replication::{Consistency, PartitionOwnershipView, RegionAck};
@@ -149,7 +150,8 @@ impl RedisKeyService {
             limits: Some(self.storage_limits_per_redis_key.clone()),
             ..ExecuteOptions::default()
         };
-        let logged = match engine.try_write_redis_key(key, command, &options) {
+        let rewrite = self.rewrite_if_flushed(key, command, policy);
+        let logged = match engine.try_write_redis_key(key, rewrite.as_ref().unwrap_or(command), &options) {
             Ok(Some(logged)) => logged,
             Ok(None) => return Ok(KeyWriteOutcome::WouldBlock),
             Err(EngineError::Refused(SessionCommandError::Revoked)) => {
@@ -162,6 +164,20 @@ impl RedisKeyService {
         unacknowledged.required_confirmations.extend(ack.then_some((partition, logged.dot, level)));
         unacknowledged.needs_fsync |= durability == Durability::Synced;
         Ok(KeyWriteOutcome::Written)
+    }
+
+    /// Returns the command to use instead of one that recreates a flushed key. The engine knows nothing about flushes.
+    fn rewrite_if_flushed(&self, key: Key, command: &Command, policy: &RedisKeyPolicy) -> Option<Command> {
+        let flushed_before_ms = policy.namespace_policy().ended_before_ms;
+        let Command::WriteRedisKey(write) = command else { return None };
+        if flushed_before_ms == 0 || !matches!(write.action, RedisKeyAction::CreateOrReplace(_)) {
+            return None;
+        }
+        let record = self.coordinator.engine.try_read_record_from_cache(key)??;
+        let view = SessionView::open(&record, &self.coordinator.decode_limits).ok()?;
+        (view.created().wall_ms() < flushed_before_ms)
+            .then(|| recreate_as_rewrite(write))?
+            .map(Command::WriteRedisKey)
     }
 
     /// Adds the key's most recent write to `unacknowledged`, the writes that the response must wait for.

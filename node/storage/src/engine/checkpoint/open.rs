@@ -84,6 +84,7 @@ impl Engine {
             foreign_write_count: AtomicU64::new(0),
             displaced_records: Mutex::default(),
             tombstone_collection_until_ms: AtomicU64::new(u64::MAX),
+            logouts_applied_until_ms: AtomicU64::new(0),
             redated_record_count: AtomicU64::new(0),
             format_switch: Default::default(),
             ended_session_cache: EndedSessionCache::new(

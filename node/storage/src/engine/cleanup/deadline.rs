@@ -5,7 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
-use sojourn_model::session::Session;
+use sojourn_model::session::{Key, Session};
 
 use crate::engine::Engine;
 use crate::engine::shared::EngineShared;
@@ -17,17 +17,52 @@ impl Engine {
     pub fn allow_tombstone_collection_until(&self, until_ms: u64) {
         self.shared.tombstone_collection_until_ms.store(until_ms, Ordering::Relaxed);
     }
+
+    /// Unstable. Returns whether all replicas have recently had each other's writes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_collect_tombstones(&self, now_ms: u64) -> bool {
+        self.shared.may_collect_tombstones(now_ms)
+    }
+
+    /// Unstable. Records that this node has tombstones for the sessions of all logouts whose records expire before
+    /// `until_ms`. Any later record of the global partition is kept past its expiry.
+    #[doc(hidden)]
+    pub fn mark_logouts_applied_until(&self, until_ms: u64) {
+        self.shared.logouts_applied_until_ms.store(until_ms, Ordering::Relaxed);
+    }
+
+    /// Unstable. Returns whether a logout that has expired at `now_ms` may still have to end a session.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn keeps_expired_logouts(&self, now_ms: u64) -> bool {
+        !self.shared.has_applied_logouts_until(now_ms)
+    }
 }
 
 impl EngineShared {
     /// Returns whether the session's record can be deleted, because its retention period has ended on every
     /// node's clock. Deletion is irreversible, so this returns `false` until this node's clock has been
     /// verified against its peers' clocks, and while an absent replica may still have a live copy.
-    pub(in crate::engine) fn can_delete_record(&self, session: &Session, now_ms: u64) -> bool {
+    pub(in crate::engine) fn can_delete_record(&self, key: Key, session: &Session, now_ms: u64) -> bool {
         self.has_deadline_passed_on_all_nodes(session.retained_until_ms(), now_ms)
             && self.wall_ms_if_safe_for_deletion().is_some()
-            && (!session.may_be_outlived_by_stale_copy()
-                || now_ms < self.tombstone_collection_until_ms.load(Ordering::Relaxed))
+            && (!session.may_be_outlived_by_stale_copy() || self.may_collect_tombstones(now_ms))
+            && (!self.is_global_record(key) || self.has_applied_logouts_until(session.retained_until_ms()))
+    }
+
+    fn may_collect_tombstones(&self, now_ms: u64) -> bool {
+        now_ms < self.tombstone_collection_until_ms.load(Ordering::Relaxed)
+    }
+
+    fn has_applied_logouts_until(&self, expiry_ms: u64) -> bool {
+        let has_no_peers = self.tombstone_collection_until_ms.load(Ordering::Relaxed) == u64::MAX;
+        has_no_peers || expiry_ms < self.logouts_applied_until_ms.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_global_record(&self, key: Key) -> bool {
+        self.partition_cell_for_key(&key)
+            .is_ok_and(|(partition, _)| usize::from(partition.0) + 1 == self.partition_states.len())
     }
 
     /// Returns whether `deadline_ms` has passed on every node's clock, allowing for the maximum clock offset

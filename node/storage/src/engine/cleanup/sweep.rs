@@ -51,7 +51,7 @@ impl EngineShared {
             let now_ms = now_ms.min(scheduled_start_ms);
             for (key, state) in &page {
                 let Ok(view) = SessionView::open(state, &self.decode_limits) else { continue };
-                match self.choose_sweep_action(&view, now_ms) {
+                match self.choose_sweep_action(*key, &view, now_ms) {
                     SweepAction::DeleteRecord => self.remove_expired_record(cell, *key, now_ms).await?,
                     SweepAction::CheckIdleTimeoutWithPeers => self.idle_session_queue.push(*key),
                     SweepAction::KeepRecord if view.has_ended() => {
@@ -77,13 +77,14 @@ impl EngineShared {
         Ok(())
     }
 
-    fn choose_sweep_action(&self, view: &SessionView<'_>, now_ms: u64) -> SweepAction {
+    fn choose_sweep_action(&self, key: Key, view: &SessionView<'_>, now_ms: u64) -> SweepAction {
         let is_revoked_and_swept =
             sojourn_model::injected_bug!(RevokedIsSweptAtOnce) && view.revocation().is_some();
-        if self.can_delete_record(&view.without_content(), now_ms) || is_revoked_and_swept {
+        if self.can_delete_record(key, &view.without_content(), now_ms) || is_revoked_and_swept {
             SweepAction::DeleteRecord
         } else if view.has_full_session_state()
             && !view.has_ended()
+            && !self.is_global_record(key)
             && self.has_deadline_passed_on_all_nodes(view.expires_at_ms(), now_ms)
         {
             SweepAction::CheckIdleTimeoutWithPeers
@@ -102,9 +103,10 @@ impl EngineShared {
         view.revocation().is_none().then(|| view.expires_at_ms())
     }
 
-    fn should_remove_record(&self, state: &Bytes, now_ms: u64) -> bool {
-        SessionView::open(state, &self.decode_limits)
-            .is_ok_and(|view| matches!(self.choose_sweep_action(&view, now_ms), SweepAction::DeleteRecord))
+    fn should_remove_record(&self, key: Key, state: &Bytes, now_ms: u64) -> bool {
+        SessionView::open(state, &self.decode_limits).is_ok_and(|view| {
+            matches!(self.choose_sweep_action(key, &view, now_ms), SweepAction::DeleteRecord)
+        })
     }
 
     /// Deletes an expired record. Checks the deadline again under the partition's lock, because a session
@@ -122,7 +124,7 @@ impl EngineShared {
                 |partition: &mut PartitionState| match partition.look_up_record(&key, loaded.as_ref()) {
                     CacheLookup::CacheMiss { evictions_before_disk_read } => Some(evictions_before_disk_read),
                     CacheLookup::Absent | CacheLookup::LostAwaitingRepair => None,
-                    CacheLookup::Found(record) if !self.should_remove_record(&record, now_ms) => None,
+                    CacheLookup::Found(record) if !self.should_remove_record(key, &record, now_ms) => None,
                     CacheLookup::Found(record) => {
                         partition.replace_record(
                             key,

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use sojourn_model::session::carry_over::{CarryOver, carry_over, is_displaced_while_live};
-use sojourn_model::session::{Key, SessionView};
+use sojourn_model::session::carry_over::{CarryOver, carry_over, has_replaced_copy, is_displaced_while_live};
+use sojourn_model::session::{CreationMetadata, Key, Session, SessionView};
 
 use super::merge::MergeOutcome;
 use crate::engine::disk::corrupt_record_error;
@@ -20,15 +20,15 @@ const DISPLACED_BYTES_MAX: usize = 16 << 20;
 pub(in crate::engine) struct DisplacedRecords {
     records: BTreeMap<Key, Bytes>,
     bytes: usize,
-    evicted_count: u64,
+    abandoned_count: u64,
 }
 
 impl Engine {
-    /// Unstable. Returns how many displaced Redis keys this node has dropped for lack of memory.
+    /// Unstable. Returns how often this node has dropped Redis content that it could not carry into a new generation.
     #[doc(hidden)]
     #[must_use]
     pub fn abandoned_carry_over_count(&self) -> u64 {
-        self.shared.displaced_records.lock().evicted_count
+        self.shared.displaced_records.lock().abandoned_count
     }
 }
 
@@ -40,7 +40,7 @@ impl DisplacedRecords {
             && let Some((_, evicted)) = self.records.pop_first()
         {
             self.bytes -= evicted.len();
-            self.evicted_count += 1;
+            self.abandoned_count += 1;
         }
         self.records.insert(key, record);
     }
@@ -51,6 +51,30 @@ impl DisplacedRecords {
 }
 
 impl EngineShared {
+    /// Counts a write to the generation `target` if it lost to a rewrite. Only the rewriting node knows that a write
+    /// that arrives now was not part of the rewrite.
+    pub(super) fn count_write_to_replaced_copy(&self, target: &CreationMetadata, current: &Session) {
+        let generation = current.birth.redis_key_generation;
+        if generation > target.redis_key_generation
+            && !generation.was_deleted_since(target.redis_key_generation)
+            && current.birth.created.origin.replica == self.local_origin().replica
+            && has_replaced_copy(current, target.created.wall_ms())
+        {
+            self.displaced_records.lock().abandoned_count += 1;
+        }
+    }
+
+    /// Logs the copies that a shutdown drops, because the metric ends with the process.
+    pub(in crate::engine) fn report_waiting_carry_overs(&self) {
+        let keys = self.displaced_records.lock().records.len();
+        if keys > 0 {
+            sojourn_base::warn!(
+                keys,
+                "stopping before the content of recreated Redis keys was carried over; it is lost unless another replica keeps running"
+            );
+        }
+    }
+
     /// Call this after a merge has changed a record from `before` to `after`.
     pub(super) fn carry_over_displaced_record(
         &self,
@@ -103,6 +127,6 @@ mod tests {
         for number in [1, 2, 2, 3] {
             displaced.insert(Key([number; 16]), record.clone());
         }
-        assert_eq!((displaced.bytes, displaced.evicted_count), (DISPLACED_BYTES_MAX, 1));
+        assert_eq!((displaced.bytes, displaced.abandoned_count), (DISPLACED_BYTES_MAX, 1));
     }
 }

@@ -61,10 +61,10 @@ impl EngineShared {
         // Do not recreate a record that the sweep may already have deleted. An existing record is always
         // merged, because the incoming state may be a revocation.
         match existing {
-            None if self.can_delete_record(&other, now_ms) => Ok(MergeOutcome::RetentionExpired),
+            None if self.can_delete_record(key, &other, now_ms) => Ok(MergeOutcome::RetentionExpired),
             Some(_)
                 if sojourn_model::injected_bug!(OverIsNotMerged)
-                    && self.can_delete_record(&other, now_ms) =>
+                    && self.can_delete_record(key, &other, now_ms) =>
             {
                 Ok(MergeOutcome::Unchanged)
             }
@@ -99,7 +99,15 @@ impl EngineShared {
                 (other, new_state, false)
             }
             Some(existing) if is_same_generation => self.merge_with_minimal_decoding(existing, other)?,
-            Some(existing) => self.merge_via_full_decode(existing, other)?,
+            Some(existing) => {
+                let write = other
+                    .body()
+                    .filter(|body| !other.complete && body.has_content())
+                    .map(|_| other.birth.clone());
+                let merged = self.merge_via_full_decode(existing, other)?;
+                write.inspect(|target| self.count_write_to_replaced_copy(target, &merged.0));
+                merged
+            }
         };
         if existing.as_ref() == Some(&new_state) {
             return Ok(MergeOutcome::Unchanged);

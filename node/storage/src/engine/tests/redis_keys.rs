@@ -4,6 +4,7 @@ use sojourn_base::env::{Rng, SharedRng};
 use sojourn_model::command::{
     NewRedisKeyProperties, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite, TtlChange,
 };
+use sojourn_model::session::carry_over::recreate_as_rewrite;
 use sojourn_model::session::retention::UNLIMITED_TIMEOUT_MS;
 use sojourn_model::session::{AuthState, RedisKeyGeneration, SessionValidity};
 
@@ -243,4 +244,25 @@ async fn tombstone_is_kept_for_an_absent_replica() {
     assert!(present.state().await.unwrap().has_ended());
     sweep(121).await;
     assert_eq!(present.state().await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_that_was_flushed_and_has_expired_is_not_carried_over() {
+    let regions = [1, 2].map(Region::new);
+    let [eu, us] = &regions;
+    eu.set(field("old", ""), 10).await;
+    us.receive_log(eu).await;
+    us.at(5).set(field("concurrent", ""), DAY_MS).await;
+    let recreation = RedisKeyWrite {
+        action: creation(DAY_MS),
+        observed_generation: eu.state().await.unwrap().birth.redis_key_generation,
+        now_ms: eu.at(20).now_ms(),
+        changes: field("new", ""),
+        ttl_change: TtlChange::Keep,
+    };
+    let command = Command::WriteRedisKey(recreate_as_rewrite(&recreation).unwrap());
+    eu.engine.try_write_redis_key(key(1), &command, &ExecuteOptions::default()).unwrap().unwrap();
+    heal(&regions, &SharedRng::from_seed(1)).await;
+    assert_eq!(eu.fields().await, ["new"]);
+    assert_eq!(regions.map(|region| region.engine.abandoned_carry_over_count()), [1, 0]);
 }
