@@ -1,6 +1,8 @@
 """The hosts of one region. Each runs a Sojourn node and, as the control, Redis and Sentinel, so a fault hits both."""
 
 import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from tests.support.cluster import Cluster
 from tests.support.node import Node
@@ -44,9 +46,10 @@ class Host:
 class Region:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
+        self.nodes = [node for node in cluster.nodes if node.region == "eu"]
         self.hosts = [
             Host(node, group, Shim(cluster.directory / f"{node.name}.faults"))
-            for group, node in enumerate(cluster.nodes, FIRST_GROUP)
+            for group, node in enumerate(self.nodes, FIRST_GROUP)
         ]
         # The target of the faults is the worst choice for both systems: the bootstrap node, and the Redis master.
         self.target, *self.others = self.hosts
@@ -57,6 +60,17 @@ class Region:
         self.cluster.start(config)
         if with_control:
             wait_until("the sentinels know all servers", lambda: all(map(self._knows_all_servers, self.hosts)))
+
+    @contextmanager
+    def other_regions_down(self) -> Iterator[None]:
+        remote = [node for node in self.cluster.nodes if node not in self.nodes]
+        for node in remote:
+            node.process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            for node in remote:
+                node.process.send_signal(signal.SIGCONT)
 
     def _start_control(self) -> None:
         master = self.target.start_redis(*REDIS_SETTINGS)

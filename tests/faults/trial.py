@@ -37,7 +37,7 @@ class Trial:
         self.started_at = self.injected_at = self.repaired_at = time.monotonic()
         self.bad: Node | None = None
         self.problems: list[str] = []
-        nodes = self.cluster.nodes
+        nodes = region.nodes
         self.probes = [Probe(node, self.log) for node in nodes]
         self.ledgers = {system: Ledger() for system in (REDIS, HTTP, CONTROL)}
         self.clients: dict[str, list[SessionClient]] = {
@@ -58,6 +58,7 @@ class Trial:
             self.row.prepare(self.region, self.ledgers[REDIS])
         clients = [client for group in self.clients.values() for client in group]
         with (
+            self.region.other_regions_down(),
             repeating(*(client.step for client in clients), pause=len(self.probes) / REQUESTS_PER_S),
             repeating(*(probe.poll for probe in self.probes), pause=0.1),
         ):
@@ -82,7 +83,7 @@ class Trial:
             suspects = (probe for probe in self.probes if probe.node.name in self.row.bad_nodes)
             if unready := next((probe for probe in suspects if not probe.is_ready), None):
                 self.bad = unready.node
-                self.problems += missing_diagnoses(self.cluster, self.bad, self.cluster.nodes[-1])
+                self.problems += missing_diagnoses(self.cluster, self.bad, self.region.nodes[-1])
                 if unready.last_ready_at > self.injected_at + UNREADY_WITHIN_S:
                     self.problems.append(f"{self.bad.name} reported ready over {UNREADY_WITHIN_S} s into the fault")
             elif None not in self.row.bad_nodes:
