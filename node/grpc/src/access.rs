@@ -2,8 +2,8 @@
 
 use futures::stream::{self, Stream, StreamExt};
 use sojourn_proto::{directory, export, feed, session, token};
-use sojourn_service::access::Caller;
-use sojourn_service::service::{RequestPermit, required_role};
+use sojourn_service::access::{Caller, Method};
+use sojourn_service::service::RequestPermit;
 use tonic::Status;
 
 use super::status::Failure;
@@ -51,8 +51,8 @@ macro_rules! with_role {
     ($($method:literal: $request:ty;)*) => {$(
         impl RequiresGrant for $request {
             fn authorize(&self, caller: &Caller) -> Result<RequestPermit<'static>, Failure> {
-                let role = const { required_role($method) };
-                RequestPermit::acquire(caller, $method, role, &self.namespace).map(RequestPermit::into_owned)
+                let method = const { Method::grpc($method) };
+                RequestPermit::for_method(caller, method, &self.namespace).map(RequestPermit::into_owned)
             }
         }
     )*};

@@ -8,13 +8,16 @@ use sojourn_config::GatewayConfig;
 use sojourn_model::session::AuthState;
 use sojourn_model::tokens::TokenIssuer;
 use sojourn_proto::token::v1::MintRequest;
-use sojourn_service::access::{Caller, Role};
+use sojourn_service::access::{Caller, Method, Role};
 use sojourn_service::coordinator::{LogoutToken, ReadOptions, SessionOperation};
 use sojourn_service::service::RequestPermit;
 
 use super::handler::RequestHandler;
 use super::status::Failure;
 use super::token_service::{TokenServiceImpl, sid_claim};
+
+const GATEWAY_CHECK: Method = Method::new("GatewayCheck", Role::App);
+const BACKCHANNEL_LOGOUT: Method = Method::logout("BackchannelLogout", Role::App);
 
 /// The deadline of a gateway check. It is short because anyone can make a check wait, with a causal token that
 /// covers writes which never happened.
@@ -58,7 +61,7 @@ impl HttpOperations {
         caller: &'a Caller,
         gateway: &'a GatewayConfig,
     ) -> Result<RequestPermit<'a>, Failure> {
-        RequestPermit::acquire(caller, "GatewayCheck", Role::App, &gateway.namespace)
+        RequestPermit::for_method(caller, GATEWAY_CHECK, &gateway.namespace)
     }
 
     /// Checks a session for `gateway`, and extends its idle timeout.
@@ -124,7 +127,7 @@ impl HttpOperations {
         token: &LogoutToken,
         issued_at_s: u64,
     ) -> Result<(), Failure> {
-        let permit = RequestPermit::acquire(caller, "BackchannelLogout", Role::App, namespace)?;
+        let permit = RequestPermit::for_method(caller, BACKCHANNEL_LOGOUT, namespace)?;
         let apply = |deadline| {
             self.handler.coordinator.apply_provider_logout_issued_at(namespace, token, issued_at_s, deadline)
         };

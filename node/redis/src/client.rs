@@ -11,7 +11,7 @@ use sojourn_base::env::Environment;
 use sojourn_base::security::PasswordStore;
 use sojourn_base::transport::{ClientBufferBudget, ConnectionMemoryAccount};
 use sojourn_config::RedisConfig;
-use sojourn_service::access::{Caller, Role};
+use sojourn_service::access::{Caller, Method, Role};
 use sojourn_service::readiness::Verdict;
 use sojourn_service::service::RequestPermit;
 use sojourn_service::service::keys::{
@@ -172,8 +172,19 @@ impl ClientContext {
         audit_name: &'static str,
         role: Role,
     ) -> CommandResult<RequestPermit<'_>> {
-        RequestPermit::acquire(&self.caller, audit_name, role, self.namespace()).map_err(|failure| {
-            self.server_state.key_service.record_rejection(matches!(role, Role::App | Role::Admin), &failure);
+        self.acquire_permit_for(Method::new(audit_name, role), self.namespace())
+    }
+
+    /// Like [`Self::acquire_permit`], for any priority and any database's namespace.
+    #[inline]
+    pub(super) fn acquire_permit_for<'a>(
+        &'a self,
+        method: Method,
+        namespace: &'a str,
+    ) -> CommandResult<RequestPermit<'a>> {
+        RequestPermit::for_method(&self.caller, method, namespace).map_err(|failure| {
+            let may_write = matches!(method.role(), Role::App | Role::Admin);
+            self.server_state.key_service.record_rejection(may_write, &failure);
             failure.into()
         })
     }

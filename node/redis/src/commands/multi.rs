@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use sojourn_service::access::Role;
+use sojourn_service::access::{Method, Role};
 use sojourn_service::service::keys::RedisKeyAccessMode;
 
 use super::scripts::split_keys_and_argv;
@@ -108,7 +108,7 @@ impl MultiExecState {
             // Each queued command counts against the rate limit. `EXEC` checks the grants again, for the
             // database that is selected when the command runs.
             CommandKind::KeyCommand(key_command) => {
-                client.acquire_permit(command.name_for_audit_log(), key_command.required_role()).map(drop)
+                client.acquire_permit_for(key_command.method(command), client.namespace()).map(drop)
             }
             _ => Ok(()),
         };
@@ -305,9 +305,13 @@ impl Connection {
         let client = &self.client_context;
         // Some clients wrap every pipeline in `MULTI`. A block that only deletes is the same request as one `DEL`
         // of all its keys, so it gets the allowance of logouts too.
-        let only_deletes =
-            access.may_write && commands.iter().all(|(command, _)| matches!(command.name, "del" | "unlink"));
-        let permit = client.acquire_permit(if only_deletes { "DEL" } else { audit_name }, Role::Read)?;
+        let only_deletes = access.may_write && commands.iter().all(|(command, _)| command.is_logout());
+        let method = if only_deletes {
+            Method::logout("DEL", Role::Read)
+        } else {
+            Method::new(audit_name, Role::Read)
+        };
+        let permit = client.acquire_permit_for(method, client.namespace())?;
         let may_take_long = commands.len() > SMALL_TRANSACTION_COMMANDS_MAX
             || commands.iter().any(|(command, _)| matches!(command.kind, CommandKind::Eval));
         let slots = &client.server_state.script_limiter;

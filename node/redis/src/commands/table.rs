@@ -1,4 +1,4 @@
-//! The command table: the name, arity, key positions and access mode of every supported command.
+//! The command table: the name, arity, key positions, access mode and priority of every supported command.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
@@ -7,7 +7,7 @@ use std::ops::{Deref, Range};
 use std::sync::LazyLock;
 
 use sojourn_model::command::RedisKeyWrite;
-use sojourn_service::access::Role;
+use sojourn_service::access::{Method, Role};
 use sojourn_service::service::keys::{KeyRequestContext, RedisKeyAccessMode, RedisKeyView};
 
 use self::KeyPositions::{AllArguments, FirstArgument, KeyValuePairs};
@@ -31,7 +31,7 @@ pub(crate) static COMMANDS: &[CommandSpec] = &[
     key_command_spec("set", -3, WRITE_ACCESS, FirstArgument, strings::set),
     key_command_spec("expire", -3, WRITE_ACCESS, FirstArgument, keys::expire),
     key_command_spec("setex", 4, WRITE_ACCESS, FirstArgument, strings::setex),
-    key_command_spec("del", -2, WRITE_ACCESS, AllArguments, keys::del),
+    logout_command_spec("del", -2, AllArguments, keys::del),
     key_command_spec("exists", -2, READ_ACCESS, AllArguments, keys::exists),
     key_command_spec("hgetall", 2, READ_ACCESS, FirstArgument, hashes::hgetall),
     key_command_spec("psetex", 4, WRITE_ACCESS, FirstArgument, strings::psetex),
@@ -68,7 +68,7 @@ pub(crate) static COMMANDS: &[CommandSpec] = &[
     key_command_spec("sismember", 3, READ_ACCESS, FirstArgument, sets::sismember),
     key_command_spec("smismember", -3, READ_ACCESS, FirstArgument, sets::smismember),
     key_command_spec("scard", 2, READ_ACCESS, FirstArgument, sets::scard),
-    key_command_spec("unlink", -2, WRITE_ACCESS, AllArguments, keys::del),
+    logout_command_spec("unlink", -2, AllArguments, keys::del),
     key_command_spec("touch", -2, READ_ACCESS, AllArguments, keys::exists),
     key_command_spec("type", 2, READ_ACCESS, FirstArgument, keys::run_type_command),
     key_command_spec("pexpire", -3, WRITE_ACCESS, FirstArgument, keys::pexpire),
@@ -150,6 +150,8 @@ pub(crate) enum CommandKind {
 pub(crate) struct KeyCommand {
     pub(crate) access: RedisKeyAccessMode,
     pub(crate) key_positions: KeyPositions,
+    /// Whether the command is still admitted when other requests have exhausted a limit.
+    is_logout: bool,
     handler: KeyCommandHandler,
 }
 
@@ -171,7 +173,18 @@ const fn key_command_spec(
     key_positions: KeyPositions,
     handler: KeyCommandHandler,
 ) -> CommandSpec {
-    CommandSpec { name, arity, kind: CommandKind::KeyCommand(KeyCommand { access, key_positions, handler }) }
+    let command = KeyCommand { access, key_positions, is_logout: false, handler };
+    CommandSpec { name, arity, kind: CommandKind::KeyCommand(command) }
+}
+
+const fn logout_command_spec(
+    name: &'static str,
+    arity: i32,
+    key_positions: KeyPositions,
+    handler: KeyCommandHandler,
+) -> CommandSpec {
+    let command = KeyCommand { access: WRITE_ACCESS, key_positions, is_logout: true, handler };
+    CommandSpec { name, arity, kind: CommandKind::KeyCommand(command) }
 }
 
 /// A handle to a supported command, which refers to its entry in the command table.
@@ -228,6 +241,10 @@ impl Command {
         &COMMANDS[self.table_index]
     }
 
+    pub(crate) fn is_logout(self) -> bool {
+        matches!(self.kind, CommandKind::KeyCommand(KeyCommand { is_logout: true, .. }))
+    }
+
     /// Returns the command name in uppercase, as it appears in the audit log.
     #[inline]
     pub(crate) fn name_for_audit_log(self) -> &'static str {
@@ -246,6 +263,14 @@ impl Deref for Command {
 }
 
 impl KeyCommand {
+    /// Returns the name, role and priority for a permit. `command` is the table entry that contains `self`.
+    #[inline]
+    pub(crate) fn method(&self, command: Command) -> Method {
+        let name = command.name_for_audit_log();
+        let role = self.required_role();
+        if self.is_logout { Method::logout(name, role) } else { Method::new(name, role) }
+    }
+
     /// Returns the access control role that a client needs in order to run the command: `app` if the command
     /// may write, and otherwise `read`.
     pub(crate) fn required_role(&self) -> Role {

@@ -181,9 +181,7 @@ impl Connection {
             );
         }
         let span = client.server_state.key_service.start_span(command.name_for_audit_log(), "");
-        match span
-            .in_scope(|| client.acquire_permit(command.name_for_audit_log(), key_command.required_role()))
-        {
+        match span.in_scope(|| client.acquire_permit_for(key_command.method(command), client.namespace())) {
             Ok(permit) => WaitingCommand::enqueue(
                 client,
                 &mut self.pipeline,
@@ -213,7 +211,7 @@ fn start_single_key_command(
     let reply_start = pipeline.staged_replies.len();
     let span = client.server_state.key_service.start_span(command.name_for_audit_log(), "");
     let entered = span.enter();
-    match client.acquire_permit(command.name_for_audit_log(), key_command.required_role()) {
+    match client.acquire_permit_for(key_command.method(command), client.namespace()) {
         Ok(permit) => {
             let mut planner = client.new_write_planner();
             let attempted = batch.attempt_request(

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use sojourn_base::status::{Failure, Reason};
 
 use super::grants::Quota;
-use super::methods::audited_method_name;
+use super::methods::{audited_method_name, grpc_priority};
 use super::usage::{ConcurrencyCounter, PerClientLimiters};
 use super::{AccessControl, ClientConcurrencyPermit, Grants, OUTCOME_OK, Role, sanitize_namespace};
 use crate::audit::AuditEntry;
@@ -39,9 +39,19 @@ impl Caller {
         role: Role,
         namespace: &str,
     ) -> Result<(), Failure> {
+        self.check_role_and_rate_limit_with_priority(method, role, grpc_priority(method), namespace)
+    }
+
+    pub(crate) fn check_role_and_rate_limit_with_priority(
+        &self,
+        method: &str,
+        role: Role,
+        priority: RequestPriority,
+        namespace: &str,
+    ) -> Result<(), Failure> {
         let Some((client, grants)) = self.client_and_grants() else { return Ok(()) };
         self.check_grant(client, &grants, method, role, namespace)?;
-        self.check_client_rate_limit(client, &grants, RequestPriority::of_method(method))
+        self.check_client_rate_limit(client, &grants, priority)
     }
 
     /// Counts a request that needs no role against the client's rate limit. Fails if the limit is exceeded.

@@ -1,8 +1,10 @@
-//! The role that each gRPC method requires.
+//! The role and priority of each gRPC method.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use serde::{Deserialize, Serialize};
+
+use crate::coordinator::RequestPriority::{self, Logout, Normal};
 
 /// A set of permissions that can be granted to a client, for role-based access control.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -45,51 +47,100 @@ impl Role {
     }
 }
 
+/// Unstable. A gRPC method, HTTP operation or Redis command, with its required role and its priority.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Method {
+    /// The name in the audit log.
+    pub(crate) name: &'static str,
+    pub(crate) role: Role,
+    pub(crate) priority: RequestPriority,
+}
+
+impl Method {
+    /// Declares a method with normal priority.
+    #[must_use]
+    pub const fn new(name: &'static str, role: Role) -> Self {
+        Self { name, role, priority: Normal }
+    }
+
+    /// Declares a logout, which is still admitted when other requests have exhausted a limit.
+    #[must_use]
+    pub const fn logout(name: &'static str, role: Role) -> Self {
+        Self { name, role, priority: Logout }
+    }
+
+    /// Looks up the gRPC method at `path`. Call it in a `const` context, so that a method that requires no role
+    /// causes a compile error instead of a panic.
+    #[must_use]
+    pub const fn grpc(path: &'static str) -> Self {
+        Self { name: path, role: required_role(path), priority: grpc_priority(path) }
+    }
+
+    /// Returns the role that the method requires.
+    #[must_use]
+    pub const fn role(self) -> Role {
+        self.role
+    }
+}
+
+/// The path, required role and priority of every gRPC method that clients can call.
+const GRPC_METHODS: &[(&str, Option<Role>, RequestPriority)] = &[
+    ("/sojourn.session.v1.SessionService/Create", Some(Role::App), Normal),
+    ("/sojourn.session.v1.SessionService/Get", Some(Role::Read), Normal),
+    ("/sojourn.session.v1.SessionService/Update", Some(Role::App), Normal),
+    ("/sojourn.session.v1.SessionService/Touch", Some(Role::App), Normal),
+    ("/sojourn.session.v1.SessionService/Rotate", Some(Role::App), Normal),
+    ("/sojourn.session.v1.SessionService/Revoke", Some(Role::App), Logout),
+    ("/sojourn.session.v1.SessionService/Receipt", Some(Role::Read), Normal),
+    ("/sojourn.session.v1.SessionService/BatchGet", Some(Role::Read), Normal),
+    // Each request on the stream is authorized separately.
+    ("/sojourn.session.v1.SessionService/Pipeline", None, Normal),
+    ("/sojourn.directory.v1.DirectoryService/ListSessions", Some(Role::Read), Normal),
+    ("/sojourn.directory.v1.DirectoryService/EndSession", Some(Role::App), Logout),
+    ("/sojourn.directory.v1.DirectoryService/EndAllSessions", Some(Role::App), Logout),
+    ("/sojourn.directory.v1.DirectoryService/EndNamespace", Some(Role::Admin), Logout),
+    // A receipt token names no namespace, and reveals only how far a write has replicated.
+    ("/sojourn.directory.v1.DirectoryService/Receipt", None, Normal),
+    ("/sojourn.directory.v1.DirectoryService/GetPolicy", Some(Role::Read), Normal),
+    ("/sojourn.directory.v1.DirectoryService/SetPolicy", Some(Role::Admin), Normal),
+    // List responses include only the namespaces for which the client has a grant.
+    ("/sojourn.directory.v1.DirectoryService/ListPolicies", None, Normal),
+    ("/sojourn.feed.v1.FeedService/Watch", Some(Role::Watch), Normal),
+    ("/sojourn.feed.v1.ExplainService/Explain", Some(Role::Watch), Normal),
+    ("/sojourn.export.v1.ExportService/Export", Some(Role::Export), Normal),
+    ("/sojourn.export.v1.ExportService/Import", Some(Role::Admin), Normal),
+    ("/sojourn.export.v1.ExportService/ListNamespaces", None, Normal),
+    // Client libraries use these two methods to discover the nodes.
+    ("/sojourn.cluster.v1.ClusterService/GetLayout", None, Normal),
+    ("/sojourn.cluster.v1.ClusterService/WatchLayout", None, Normal),
+    ("/sojourn.cluster.v1.ClusterService/GetStatus", Some(Role::Operate), Normal),
+    ("/sojourn.cluster.v1.ClusterService/ListMembers", Some(Role::Operate), Normal),
+    ("/sojourn.cluster.v1.ClusterService/PlanNodeChange", Some(Role::Operate), Normal),
+    ("/sojourn.cluster.v1.ClusterService/ChangeNodes", Some(Role::Operate), Normal),
+    ("/sojourn.cluster.v1.ClusterService/SetLogFilter", Some(Role::Operate), Normal),
+    ("/sojourn.cluster.v1.RegionService/ServeAlone", Some(Role::Operate), Normal),
+    ("/sojourn.token.v1.TokenService/Mint", Some(Role::App), Normal),
+    ("/sojourn.token.v1.TokenService/Refresh", Some(Role::App), Normal),
+    ("/sojourn.token.v1.TokenService/Introspect", Some(Role::Read), Normal),
+    ("/sojourn.token.v1.TokenService/GetKeys", None, Normal),
+    ("/grpc.health.v1.Health/Check", None, Normal),
+    ("/grpc.health.v1.Health/List", None, Normal),
+    ("/grpc.health.v1.Health/Watch", None, Normal),
+];
+
 /// The path of every gRPC method that clients can call, with the role that the method requires. `None` means
 /// that the method is open to every client that has at least one grant.
-pub const METHOD_ROLES: &[(&str, Option<Role>)] = &[
-    ("/sojourn.session.v1.SessionService/Create", Some(Role::App)),
-    ("/sojourn.session.v1.SessionService/Get", Some(Role::Read)),
-    ("/sojourn.session.v1.SessionService/Update", Some(Role::App)),
-    ("/sojourn.session.v1.SessionService/Touch", Some(Role::App)),
-    ("/sojourn.session.v1.SessionService/Rotate", Some(Role::App)),
-    ("/sojourn.session.v1.SessionService/Revoke", Some(Role::App)),
-    ("/sojourn.session.v1.SessionService/Receipt", Some(Role::Read)),
-    ("/sojourn.session.v1.SessionService/BatchGet", Some(Role::Read)),
-    // Each request on the stream is authorized separately.
-    ("/sojourn.session.v1.SessionService/Pipeline", None),
-    ("/sojourn.directory.v1.DirectoryService/ListSessions", Some(Role::Read)),
-    ("/sojourn.directory.v1.DirectoryService/EndSession", Some(Role::App)),
-    ("/sojourn.directory.v1.DirectoryService/EndAllSessions", Some(Role::App)),
-    ("/sojourn.directory.v1.DirectoryService/EndNamespace", Some(Role::Admin)),
-    // A receipt token names no namespace, and reveals only how far a write has replicated.
-    ("/sojourn.directory.v1.DirectoryService/Receipt", None),
-    ("/sojourn.directory.v1.DirectoryService/GetPolicy", Some(Role::Read)),
-    ("/sojourn.directory.v1.DirectoryService/SetPolicy", Some(Role::Admin)),
-    // List responses include only the namespaces for which the client has a grant.
-    ("/sojourn.directory.v1.DirectoryService/ListPolicies", None),
-    ("/sojourn.feed.v1.FeedService/Watch", Some(Role::Watch)),
-    ("/sojourn.feed.v1.ExplainService/Explain", Some(Role::Watch)),
-    ("/sojourn.export.v1.ExportService/Export", Some(Role::Export)),
-    ("/sojourn.export.v1.ExportService/Import", Some(Role::Admin)),
-    ("/sojourn.export.v1.ExportService/ListNamespaces", None),
-    // Client libraries use these two methods to discover the nodes.
-    ("/sojourn.cluster.v1.ClusterService/GetLayout", None),
-    ("/sojourn.cluster.v1.ClusterService/WatchLayout", None),
-    ("/sojourn.cluster.v1.ClusterService/GetStatus", Some(Role::Operate)),
-    ("/sojourn.cluster.v1.ClusterService/ListMembers", Some(Role::Operate)),
-    ("/sojourn.cluster.v1.ClusterService/PlanNodeChange", Some(Role::Operate)),
-    ("/sojourn.cluster.v1.ClusterService/ChangeNodes", Some(Role::Operate)),
-    ("/sojourn.cluster.v1.ClusterService/SetLogFilter", Some(Role::Operate)),
-    ("/sojourn.cluster.v1.RegionService/ServeAlone", Some(Role::Operate)),
-    ("/sojourn.token.v1.TokenService/Mint", Some(Role::App)),
-    ("/sojourn.token.v1.TokenService/Refresh", Some(Role::App)),
-    ("/sojourn.token.v1.TokenService/Introspect", Some(Role::Read)),
-    ("/sojourn.token.v1.TokenService/GetKeys", None),
-    ("/grpc.health.v1.Health/Check", None),
-    ("/grpc.health.v1.Health/List", None),
-    ("/grpc.health.v1.Health/Watch", None),
-];
+pub const METHOD_ROLES: &[(&str, Option<Role>)] = &{
+    let mut roles = [("", None); GRPC_METHODS.len()];
+    let mut index = 0;
+    while index < roles.len() {
+        let (path, role, _) = GRPC_METHODS[index];
+        roles[index] = (path, role);
+        index += 1;
+    }
+    roles
+};
 
 /// The gRPC methods and Redis commands that are written to the audit log. An `Update` is audited only if it
 /// logs a user in or out.
@@ -135,15 +186,34 @@ pub(super) fn short_method_name(path: &str) -> &str {
 /// it. Unknown methods require [`Role::Operate`].
 #[must_use]
 pub const fn role_for_method(path: &str) -> Option<Role> {
+    grpc_role_and_priority(path).0
+}
+
+/// Returns the role that the gRPC method at `path` requires. Call it in a `const` context, so that a method
+/// that requires no role causes a compile error instead of a panic.
+#[allow(clippy::panic, reason = "only the compiler runs it")]
+pub const fn required_role(path: &str) -> Role {
+    match role_for_method(path) {
+        Some(role) => role,
+        None => panic!("the method does not have its own role"),
+    }
+}
+
+/// Returns the priority of the gRPC method at `path`. Unknown methods have normal priority.
+pub(crate) const fn grpc_priority(path: &str) -> RequestPriority {
+    grpc_role_and_priority(path).1
+}
+
+const fn grpc_role_and_priority(path: &str) -> (Option<Role>, RequestPriority) {
     let mut index = 0;
-    while index < METHOD_ROLES.len() {
-        let (method_path, role) = METHOD_ROLES[index];
+    while index < GRPC_METHODS.len() {
+        let (method_path, role, priority) = GRPC_METHODS[index];
         if const_bytes_eq(method_path.as_bytes(), path.as_bytes()) {
-            return role;
+            return (role, priority);
         }
         index += 1;
     }
-    Some(Role::Operate)
+    (Some(Role::Operate), Normal)
 }
 
 /// Compares two byte slices. The standard `==` operator cannot be used in a `const fn` yet.
@@ -177,7 +247,16 @@ pub fn resolve_method_path(name: &str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    use sojourn_base::transport::is_logout_method;
+
     use super::*;
+
+    #[test]
+    fn transport_agrees_on_which_methods_are_logouts() {
+        for (path, _) in METHOD_ROLES {
+            assert_eq!(grpc_priority(path) == Logout, is_logout_method(path), "{path}");
+        }
+    }
 
     #[test]
     fn resolves_methods_by_short_name() {

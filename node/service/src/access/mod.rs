@@ -4,7 +4,7 @@ mod api_keys;
 mod caller;
 mod grants;
 mod logins;
-mod methods;
+pub(crate) mod methods;
 mod usage;
 
 use std::collections::HashMap;
@@ -22,7 +22,7 @@ pub use api_keys::{ApiKeyEntry, ApiKeyFile, AuthenticatedApiKey};
 pub use caller::Caller;
 pub use grants::{Grants, GrantsError};
 pub use logins::LoginThrottleKey;
-pub use methods::{METHOD_ROLES, Role, resolve_method_path, role_for_method};
+pub use methods::{METHOD_ROLES, Method, Role, resolve_method_path, role_for_method};
 pub use usage::ClientConcurrencyPermit;
 
 #[doc(hidden)]

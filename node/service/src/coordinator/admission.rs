@@ -23,22 +23,6 @@ pub(crate) enum RequestPriority {
     Logout,
 }
 
-impl RequestPriority {
-    /// Returns the priority of the gRPC method, HTTP operation or Redis command that a permit names.
-    pub(crate) fn of_method(method_name: &str) -> Self {
-        match method_name {
-            "/sojourn.session.v1.SessionService/Revoke"
-            | "/sojourn.directory.v1.DirectoryService/EndSession"
-            | "/sojourn.directory.v1.DirectoryService/EndAllSessions"
-            | "/sojourn.directory.v1.DirectoryService/EndNamespace"
-            | "BackchannelLogout"
-            | "DEL"
-            | "UNLINK" => Self::Logout,
-            _ => Self::Normal,
-        }
-    }
-}
-
 impl RequestCoordinator {
     /// Runs a request with a deadline, if this node is ready and has a free in-flight slot.
     ///

@@ -5,7 +5,7 @@ use std::time::Duration;
 use sojourn_base::status::Failure;
 use sojourn_base::telemetry::RequestMethod;
 
-use super::permit::method_path_and_role;
+use super::permit::session_method;
 use super::{RequestPermit, SessionRequest, SessionRequestService, SessionResponse};
 use crate::audit::AuditEntry;
 use crate::coordinator::Deadline;
@@ -70,8 +70,7 @@ impl SessionRequestService {
         if !is_audited(request) {
             return Ok(None);
         }
-        let entry =
-            permit.caller().begin_audit(method_path_and_role(request.method()).0, permit.namespace())?;
+        let entry = permit.caller().begin_audit(session_method(request.method()).name, permit.namespace())?;
         Ok(entry.map(|entry| AuditEntry { login: request.is_logged_in_afterward() == Some(true), ..entry }))
     }
 

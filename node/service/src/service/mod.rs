@@ -26,10 +26,11 @@ use std::sync::Arc;
 pub use batch::BatchRead;
 pub(crate) use forward::SessionIdCipher;
 pub use ids::is_well_formed_session_id;
-pub use permit::{RequestPermit, required_role};
+pub use permit::RequestPermit;
 pub use request::{MalformedOperation, RequestSource, SessionRequest, SessionResponse};
 pub use sessions::RequestWaitReason;
 
+pub use crate::access::methods::required_role;
 #[doc(hidden)]
 pub use crate::compat::service::*;
 

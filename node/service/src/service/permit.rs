@@ -7,7 +7,8 @@ use sojourn_base::status::Failure;
 use sojourn_base::telemetry::RequestMethod;
 
 use super::SessionRequestService;
-use crate::access::{Caller, Role, role_for_method};
+use crate::access::methods::grpc_priority;
+use crate::access::{Caller, Method, Role};
 use crate::coordinator::RequestPriority;
 
 /// Proof that a request in one namespace has passed its client's access control check and rate limit.
@@ -17,11 +18,12 @@ pub struct RequestPermit<'a> {
     namespace: Cow<'a, str>,
     /// The role that was checked when the permit was created, or `None` if the method requires no role.
     checked_role: Option<Role>,
+    priority: RequestPriority,
 }
 
 impl<'a> RequestPermit<'a> {
     /// Authorizes a request and counts it against the client's rate limit. `method_name` is the request's
-    /// name in the audit log.
+    /// name in the audit log. If it is the path of a gRPC method, the request has that method's priority.
     ///
     /// # Errors
     /// The client lacks the role in this namespace, or has exceeded its rate limit.
@@ -31,12 +33,21 @@ impl<'a> RequestPermit<'a> {
         role: Role,
         namespace: &'a str,
     ) -> Result<Self, Failure> {
-        caller.check_role_and_rate_limit(method_name, role, namespace)?;
+        let method = Method { name: method_name, role, priority: grpc_priority(method_name) };
+        Self::for_method(caller, method, namespace)
+    }
+
+    /// Unstable. Like [`Self::acquire`], with the role and priority that `method` declares.
+    #[doc(hidden)]
+    pub fn for_method(caller: &'a Caller, method: Method, namespace: &'a str) -> Result<Self, Failure> {
+        let Method { name: method_name, role, priority } = method;
+        caller.check_role_and_rate_limit_with_priority(method_name, role, priority, namespace)?;
         Ok(Self {
             caller: Cow::Borrowed(caller),
             method_name,
             namespace: Cow::Borrowed(namespace),
             checked_role: Some(role),
+            priority,
         })
     }
 
@@ -52,6 +63,7 @@ impl<'a> RequestPermit<'a> {
             method_name,
             namespace: Cow::Borrowed(""),
             checked_role: None,
+            priority: RequestPriority::Normal,
         })
     }
 
@@ -70,7 +82,13 @@ impl<'a> RequestPermit<'a> {
     pub fn into_owned(self) -> RequestPermit<'static> {
         let caller = Cow::Owned(self.caller.into_owned());
         let namespace = Cow::Owned(self.namespace.into_owned());
-        RequestPermit { caller, method_name: self.method_name, namespace, checked_role: self.checked_role }
+        RequestPermit {
+            caller,
+            method_name: self.method_name,
+            namespace,
+            checked_role: self.checked_role,
+            priority: self.priority,
+        }
     }
 
     /// Checks that the client has `role` in the permit's namespace. The service calls this before each
@@ -96,7 +114,7 @@ impl<'a> RequestPermit<'a> {
     }
 
     pub(super) fn priority(&self) -> RequestPriority {
-        RequestPriority::of_method(self.method_name)
+        self.priority
     }
 
     /// Returns the only namespace that the request may access.
@@ -114,29 +132,17 @@ impl SessionRequestService {
         method: RequestMethod,
         namespace: &'a str,
     ) -> Result<RequestPermit<'a>, Failure> {
-        let (path, role) = method_path_and_role(method);
-        RequestPermit::acquire(caller, path, role, namespace)
+        RequestPermit::for_method(caller, session_method(method), namespace)
             .map_err(|failure| self.record_rejection(method, failure))
     }
 }
 
-/// Returns the role that the gRPC method at `path` requires. Call it in a `const` context, so that a method
-/// that requires no role causes a compile error instead of a panic.
-#[allow(clippy::panic, reason = "only the compiler runs it")]
-pub const fn required_role(path: &str) -> Role {
-    match role_for_method(path) {
-        Some(role) => role,
-        None => panic!("the method does not have its own role"),
-    }
-}
-
-/// Returns a method's gRPC path and the role that it requires.
-pub(super) fn method_path_and_role(method: RequestMethod) -> (&'static str, Role) {
+/// Returns the gRPC method for a kind of session request.
+pub(super) fn session_method(method: RequestMethod) -> Method {
     macro_rules! grant {
-        ($name:literal) => {{
-            const PATH: &str = concat!("/sojourn.session.v1.SessionService/", $name);
-            (PATH, const { required_role(PATH) })
-        }};
+        ($name:literal) => {
+            const { Method::grpc(concat!("/sojourn.session.v1.SessionService/", $name)) }
+        };
     }
     match method {
         RequestMethod::BatchGet => grant!("BatchGet"),

@@ -8,7 +8,7 @@ use sojourn_model::session::{DecodeError, Key};
 use sojourn_storage::engine::NamespaceUsage;
 
 use super::audit::is_audited;
-use super::permit::method_path_and_role;
+use super::permit::session_method;
 use super::{RequestPermit, RequestSource, SessionRequest, SessionRequestService, SessionResponse};
 use crate::coordinator::{
     self, AttemptError, AttemptResult, Deadline, LiveSessionRecord, RequestContext, RequestedSession,
@@ -39,7 +39,7 @@ impl SessionRequestService {
         encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8], &Key) -> Result<R, DecodeError>,
     ) -> AttemptResult<SessionResponse<R>, RequestWaitReason> {
         let method = request.method();
-        permit.require_role(method_path_and_role(method).1)?;
+        permit.require_role(session_method(method).role)?;
         // Audited and malformed requests always take the slow path, because only `resume_request` writes
         // audit entries.
         let Some(operation) = request.operation.as_ref().ok().filter(|_| !is_audited(request)) else {
@@ -86,7 +86,7 @@ impl SessionRequestService {
         timeout: Option<Duration>,
     ) -> Result<SessionResponse, Failure> {
         let method = request.method();
-        permit.require_role(method_path_and_role(method).1)?;
+        permit.require_role(session_method(method).role)?;
         let _in_flight = permit
             .caller()
             .acquire_concurrent_request_permit(permit.priority())
