@@ -283,7 +283,7 @@ impl ClusterService for ClusterServiceImpl {
         request: Request<pb::NodeChange>,
     ) -> Result<Response<pb::ChangeNodesResponse>, Status> {
         let timeout = timeout::request_timeout(request.metadata())?;
-        let caller = self.handler.identify_caller(request.extensions());
+        let caller = self.handler.identify_caller(request.extensions())?;
         let entry = caller.begin_audit("ChangeNodes", "").map_err(Failure::into_status)?;
         let result = ClusterServiceImpl::propose_node_change(self, request.get_ref(), timeout).await;
         caller.finish_audit(entry, result.as_ref().err().map(|failure| failure.reason().as_str()));
@@ -302,7 +302,7 @@ impl ClusterService for ClusterServiceImpl {
             )
         };
         let logs = self.log_filter_handle.as_ref().ok_or_else(|| logging_unavailable().into_status())?;
-        let caller = self.handler.identify_caller(request.extensions());
+        let caller = self.handler.identify_caller(request.extensions())?;
         let entry = caller.begin_audit("SetLogFilter", "").map_err(Failure::into_status)?;
         let result = logs.set_filter(&request.into_inner().log_filter);
         caller.finish_audit(entry, result.as_ref().err().map(|_| Reason::InvalidField.as_str()));

@@ -311,7 +311,7 @@ impl ExplainService for ExplainServiceImpl {
     ) -> Result<Response<pb::ExplainResponse>, Status> {
         let (metadata, extensions, message) = request.into_parts();
         let permit =
-            message.authorize(&self.handler.identify_caller(&extensions)).map_err(Failure::into_status)?;
+            message.authorize(&self.handler.identify_caller(&extensions)?).map_err(Failure::into_status)?;
         let timeout = timeout::request_timeout(&metadata)?;
         let explained = self
             .handler

@@ -26,7 +26,7 @@ impl ForwardHandler for ForwardedRequestHandler {
         _opens_sealed_ids: bool,
     ) -> BoxStream<'static, Result<PipelineResponse, Status>> {
         // The forwarding node has already authorized the client, so the caller is unrestricted here.
-        let caller = self.handler.access_control.caller(None);
+        let caller = self.handler.access_control.internal_caller();
         let handler = self.handler.clone();
         let calls = calls.map_ok(move |mut message| {
             let calls = message.calls.iter_mut().filter_map(|call| call.call.as_mut());

@@ -4,20 +4,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sojourn_base::security::PeerIdentity;
 use sojourn_base::telemetry::{RequestMethod, TraceSampler};
 use sojourn_base::transport::LogoutTasks;
 use sojourn_model::session::{DecodeError, Key};
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_replication::Replication;
-use sojourn_service::access::{AccessControl, Caller};
+use sojourn_service::access::AccessControl;
 use sojourn_service::coordinator::{AttemptError, LiveSessionRecord, RequestCoordinator};
 use sojourn_service::readiness::ReadinessMonitor;
 use sojourn_service::service::{
     BatchRead, RequestPermit, RequestSource, RequestWaitReason, SessionRequest, SessionRequestService,
 };
-use tonic::Extensions;
 use tracing::Span;
 
 use super::convert::{self, DecodedRequest};
@@ -57,11 +55,6 @@ pub(super) enum PendingRequest {
 }
 
 impl RequestHandler {
-    /// Returns the sender of a request, as identified by its TLS certificate.
-    pub(super) fn identify_caller(&self, extensions: &Extensions) -> Caller {
-        self.access_control.caller(extensions.get::<PeerIdentity>())
-    }
-
     /// Returns the limits for a `Pipeline` stream: the target size of a response message in bytes, and the
     /// maximum number of requests in flight.
     pub(super) fn pipeline_size_and_request_limits(&self) -> (usize, usize) {

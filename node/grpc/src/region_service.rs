@@ -20,7 +20,7 @@ impl RegionService for RegionServiceImpl {
         request: Request<pb::ServeAloneRequest>,
     ) -> Result<Response<pb::ServeAloneResponse>, Status> {
         let replication = &self.handler.replication;
-        let caller = self.handler.identify_caller(request.extensions());
+        let caller = self.handler.identify_caller(request.extensions())?;
         let entry = caller.begin_audit("ServeAlone", "").map_err(Failure::into_status)?;
         let result = replication.serve_alone().then_some(()).ok_or_else(|| {
             Failure::new(

@@ -28,7 +28,9 @@ use sojourn_storage::engine::Engine;
 use sojourn_storage::store::Store;
 use tokio::sync::watch;
 use tonic::service::Routes;
+use tonic::service::interceptor::InterceptedService;
 
+use super::caller::mark_as_internal;
 use super::cluster_service::{ClusterServiceImpl, DiskAndIdKeyInfo};
 use super::directory::DirectoryServiceImpl;
 use super::explain::ExplainServiceImpl;
@@ -224,10 +226,12 @@ impl GrpcApi {
     }
 
     /// Returns routes for `ClusterService` and `ExplainService`, which the web console calls in-process.
+    /// Their requests need no identity and no grant.
     #[must_use]
     pub fn console_routes(&self) -> Routes {
-        Routes::new(self.cluster_service())
-            .add_service(ExplainServiceServer::new(ExplainServiceImpl::new(self.handler.clone())))
+        let explanations = ExplainServiceServer::new(ExplainServiceImpl::new(self.handler.clone()));
+        Routes::new(InterceptedService::new(self.cluster_service(), mark_as_internal))
+            .add_service(InterceptedService::new(explanations, mark_as_internal))
     }
 
     fn cluster_service(&self) -> ClusterServiceServer<ClusterServiceImpl> {

@@ -39,8 +39,8 @@ impl SessionServiceImpl {
     pub(super) fn serve_pipeline<R: ResponseBatch>(
         &self,
         request: Request<Streaming<pb::PipelineRequest>>,
-    ) -> Response<PipelineResponseStream<Streaming<pb::PipelineRequest>, R>> {
-        let caller = self.handler.identify_caller(request.extensions());
+    ) -> Result<Response<PipelineResponseStream<Streaming<pb::PipelineRequest>, R>>, Status> {
+        let caller = self.handler.identify_caller(request.extensions())?;
         let meter = request.extensions().get().cloned();
         let handler = self.handler.clone();
         let requests = request.into_inner();
@@ -55,7 +55,7 @@ impl SessionServiceImpl {
         let mut response = Response::new(responses);
         let incarnation = self.handler.coordinator.engine.origin().incarnation;
         response.metadata_mut().insert(metadata::INCARNATION, incarnation.into());
-        response
+        Ok(response)
     }
 
     async fn serve_unary_request(
@@ -106,7 +106,7 @@ macro_rules! unary {
                 request: Request<pb::$request>,
             ) -> Result<Response<pb::$response>, Status> {
                 let (metadata, extensions, message) = request.into_parts();
-                let caller = self.handler.identify_caller(&extensions);
+                let caller = self.handler.identify_caller(&extensions)?;
                 match self.serve_unary_request(&metadata, &caller, Call::$variant(message)).await? {
                     Reply::$variant(response) => Ok(Response::new(response)),
                     _ => Err(Failure::new(Reason::Internal, "unexpected response type").into_status()),
@@ -117,7 +117,7 @@ macro_rules! unary {
                 &self,
                 request: Request<Streaming<pb::PipelineRequest>>,
             ) -> Result<Response<Self::PipelineStream>, Status> {
-                Ok(self.serve_pipeline(request))
+                self.serve_pipeline(request)
             }
         }
     };

@@ -336,7 +336,7 @@ macro_rules! unary {
             ) -> Result<Response<pb::$response>, Status> {
                 let (metadata, extensions, $message) = request.into_parts();
                 let $self = self;
-                let $permit = $message.authorize(&self.handler.identify_caller(&extensions)).map_err(Failure::into_status)?;
+                let $permit = $message.authorize(&self.handler.identify_caller(&extensions)?).map_err(Failure::into_status)?;
                 let $timeout = timeout::request_timeout(&metadata)?;
                 $call.await.map(Response::new).map_err(Failure::into_status)
             })*

@@ -73,8 +73,7 @@ impl HttpServer {
         Body::new(RevocableBody(Some((body, key_revoked))))
     }
 
-    /// Calls a gRPC service as `client`. This must be the only way in which this port reaches the services,
-    /// because they treat a request without an identity as the node's own.
+    /// Calls a gRPC service as `client`.
     pub(crate) async fn call_service(
         &self,
         connection: &ConnectionState,

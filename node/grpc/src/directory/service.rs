@@ -33,7 +33,7 @@ macro_rules! unary {
                 request: Request<pb::$request>,
             ) -> Result<Response<pb::$response>, Status> {
                 let (metadata, extensions, message) = request.into_parts();
-                let caller = self.handler.identify_caller(&extensions);
+                let caller = self.handler.identify_caller(&extensions)?;
                 let timeout = timeout::request_timeout(&metadata)?;
                 let permit = message.authorize(&caller).map_err(Failure::into_status)?;
                 $(let $permit = &permit;)?

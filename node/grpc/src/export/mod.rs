@@ -119,7 +119,7 @@ impl ExportService for ExportServiceImpl {
         &self,
         request: Request<pb::ExportRequest>,
     ) -> Result<Response<Self::ExportStream>, Status> {
-        let caller = self.handler.identify_caller(request.extensions());
+        let caller = self.handler.identify_caller(request.extensions())?;
         let request = request.into_inner();
         let permit = request.authorize(&caller).map_err(Failure::into_status)?;
         let exporter = self
@@ -142,7 +142,7 @@ impl ExportService for ExportServiceImpl {
         &self,
         request: Request<pb::ListNamespacesRequest>,
     ) -> Result<Response<pb::ListNamespacesResponse>, Status> {
-        let caller = self.handler.identify_caller(request.extensions());
+        let caller = self.handler.identify_caller(request.extensions())?;
         let request = request.into_inner();
         let permit = request.authorize(&caller).map_err(Failure::into_status)?;
         let listed = self
@@ -160,7 +160,7 @@ impl ExportService for ExportServiceImpl {
         request: Request<pb::ImportRequest>,
     ) -> Result<Response<pb::ImportResponse>, Status> {
         let (metadata, extensions, message) = request.into_parts();
-        let caller = self.handler.identify_caller(&extensions);
+        let caller = self.handler.identify_caller(&extensions)?;
         let permit = message.authorize(&caller).map_err(Failure::into_status)?;
         let timeout = timeout::request_timeout(&metadata)?;
         let result = self

@@ -61,7 +61,7 @@ impl FeedService for FeedServiceImpl {
     type WatchStream = Pin<Box<dyn Stream<Item = Result<pb::WatchEvents, Status>> + Send>>;
 
     async fn watch(&self, request: Request<pb::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let caller = self.handler.identify_caller(request.extensions());
+        let caller = self.handler.identify_caller(request.extensions())?;
         let request = request.into_inner();
         let permit = request.authorize(&caller).map_err(Failure::into_status)?;
         let watcher = self

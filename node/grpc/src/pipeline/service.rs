@@ -72,7 +72,7 @@ impl StreamingService<PipelineRequest> for PipelineRpcHandler {
     type Future = std::future::Ready<Result<Response<Self::ResponseStream>, Status>>;
 
     fn call(&mut self, request: Request<Streaming<PipelineRequest>>) -> Self::Future {
-        std::future::ready(Ok(self.0.serve_pipeline(request)))
+        std::future::ready(self.0.serve_pipeline(request))
     }
 }
 

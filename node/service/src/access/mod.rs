@@ -154,12 +154,34 @@ impl AccessControl {
     /// Returns the `Caller` that enforces grants and limits for a TLS peer. Pass `None` for a request from
     /// this process. Such requests, and requests from other nodes, are unrestricted.
     pub fn caller(self: &Arc<Self>, identity: Option<&PeerIdentity>) -> Caller {
+        identity.map_or_else(|| self.internal_caller(), |identity| self.caller_for_peer(identity))
+    }
+
+    /// Unstable. Returns the caller for an authenticated peer. Other nodes are unrestricted.
+    #[doc(hidden)]
+    pub fn caller_for_peer(self: &Arc<Self>, identity: &PeerIdentity) -> Caller {
         match identity {
-            Some(PeerIdentity::Client { name }) => self.caller_for_client(name),
-            Some(PeerIdentity::Node { .. }) | None => {
-                Caller { access_control: self.clone(), client_name: None, usage: None }
-            }
+            PeerIdentity::Client { name } => self.caller_for_client(name),
+            PeerIdentity::Node { .. } => self.internal_caller(),
         }
+    }
+
+    /// Unstable. Returns the unrestricted caller for the cluster's own requests.
+    #[doc(hidden)]
+    pub fn internal_caller(self: &Arc<Self>) -> Caller {
+        Caller { access_control: self.clone(), client_name: None, usage: None }
+    }
+
+    /// Unstable. Returns the caller for a request that has no identity, which is a client with an empty name.
+    ///
+    /// # Errors
+    /// Fails with `NOT_GRANTED` if a grants file is loaded.
+    #[doc(hidden)]
+    pub fn anonymous_caller(self: &Arc<Self>) -> Result<Caller, Failure> {
+        if self.is_grants_file_loaded.load(Ordering::Acquire) {
+            return Err(Failure::new(Reason::NotGranted, "the request has no client identity"));
+        }
+        Ok(self.caller_for_client(""))
     }
 
     /// Creates the handle through which the requests of the client `name` are authorized and rate limited.

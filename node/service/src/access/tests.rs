@@ -92,6 +92,17 @@ fn every_client_method_is_in_role_table() {
 }
 
 #[test]
+fn request_without_identity_is_denied_once_grants_are_loaded() {
+    let access = AccessControl::new(None, None, Arc::new(FrozenClock));
+    let earlier = access.anonymous_caller().unwrap();
+    assert!(earlier.has_role(Role::Read, "shop"));
+    access.replace_grants(Grants::parse(GRANTS_FILE).unwrap());
+    assert!(!earlier.has_role(Role::Read, "shop"));
+    assert!(access.anonymous_caller().is_err_and(|failure| failure.reason() == Reason::NotGranted));
+    assert!(access.internal_caller().has_role(Role::Admin, "shop"));
+}
+
+#[test]
 fn rate_limited_client_gets_retry_delay() {
     let access = access_with_grants(GRANTS_FILE);
     let first = access.caller_for_client("shop");

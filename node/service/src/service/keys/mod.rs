@@ -168,7 +168,7 @@ impl RedisKeyService {
 
     /// Returns an unrestricted `Caller` that represents this process, for work that no client requested.
     pub fn internal_caller(&self) -> Caller {
-        self.access_control.caller(None)
+        self.access_control.internal_caller()
     }
 
     /// Returns the node's request counters.
