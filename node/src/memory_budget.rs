@@ -77,12 +77,17 @@ impl MemoryBudget {
         Self { process_bytes }
     }
 
-    /// Adjusts the engine's cache limit for as long as the future is polled. Returns immediately on a system
+    /// Adjusts the engine's cache limit for as long as the future is polled. Has no effect on a system
     /// that does not report resident memory.
     pub(crate) async fn enforce(self, engine: Arc<Engine>) {
         let mut controller = CacheLimitController::new(self.process_bytes);
         let mut has_warned = false;
-        while let Some(resident_bytes) = resident_memory_bytes() {
+        loop {
+            // The measurement can fail temporarily, for example while the process has no free file descriptor.
+            let Some(resident_bytes) = resident_memory_bytes() else {
+                tokio::time::sleep(CHECK_INTERVAL_FAR_FROM_BUDGET).await;
+                continue;
+            };
             let limit = engine.cache_limit_bytes();
             engine.set_cache_limit_bytes(controller.next_limit(limit, engine.cache_bytes(), resident_bytes));
             if resident_bytes > self.process_bytes && !std::mem::replace(&mut has_warned, true) {

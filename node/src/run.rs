@@ -223,9 +223,8 @@ pub(crate) async fn run_with_memory_budget(
     };
     env.spawn.spawn("run.disk", Box::pin(watch_disk));
     if let Some(budget) = memory_budget {
-        let stopping = node.stream_shutdown.stopping.clone();
-        let enforce = stopping.run_until_cancelled_owned(budget.enforce(node.engine.clone()));
-        env.spawn.spawn("run.memory", Box::pin(enforce.map(drop)));
+        let enforce = budget.enforce(node.engine.clone());
+        env.spawn.spawn_worker_until("run.memory", &node.stream_shutdown.stopping, enforce);
     }
     let mut password_stores = vec![token_clients, console_password];
     password_stores.extend(redis.as_ref().map(|redis| redis.passwords.clone()));

@@ -149,7 +149,7 @@ pub struct RequestCoordinator {
     /// The number of partitions in the cluster.
     pub partition_count: u32,
     principals_and_policies: PrincipalAndPolicyReader,
-    shutdown_token: CancellationToken,
+    pub(crate) shutdown_token: CancellationToken,
 }
 
 /// The session that a request addresses, and the ID that the client presented for it.

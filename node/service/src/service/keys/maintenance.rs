@@ -33,7 +33,11 @@ const MAINTENANCE_TRANSACTION_ID: u64 = u64::MAX;
 impl RedisKeyService {
     pub(super) fn spawn_maintenance(self: &Arc<Self>) {
         let service = Arc::downgrade(self);
-        self.coordinator.env.spawn.spawn("keys.upkeep", Box::pin(run_maintenance_loop(service)));
+        self.coordinator.env.spawn.spawn_worker_until(
+            "keys.upkeep",
+            &self.coordinator.shutdown_token,
+            run_maintenance_loop(service),
+        );
     }
 
     /// Deletes or expires the long-lived Redis keys that a logout or a flush has invalidated. A key is
