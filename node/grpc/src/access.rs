@@ -1,11 +1,11 @@
 //! Defines the grant that each gRPC request requires, and filters responses by the client's grants.
 
-use futures::stream::{self, Stream, StreamExt};
-use sojourn_proto::{directory, export, feed, session, token};
+use sojourn_proto::{directory, export, feed, token};
 use sojourn_service::access::{Caller, Method};
 use sojourn_service::service::RequestPermit;
-use tonic::Status;
+use tonic::{Extensions, Status};
 
+use super::handler::RequestHandler;
 use super::status::Failure;
 
 /// A gRPC request that may run only after a check of the client's access rights (grants).
@@ -18,24 +18,15 @@ pub(super) trait RequiresGrant {
     fn authorize(&self, caller: &Caller) -> Result<RequestPermit<'static>, Failure>;
 }
 
-/// Wraps the response stream `messages` so that it ends with a `NOT_GRANTED` error as soon as the client
-/// loses the access right that `permit` was issued for.
-pub(super) fn end_stream_when_grant_removed<T>(
-    messages: impl Stream<Item = Result<T, Status>>,
-    permit: RequestPermit<'static>,
-) -> impl Stream<Item = Result<T, Status>> {
-    stream::try_unfold(
-        (Box::pin(messages), Box::pin(permit.wait_until_role_revoked())),
-        |(mut messages, mut revoked)| async {
-            // `biased` checks for the removal first, so a message that is already available cannot follow it.
-            let message = tokio::select! {
-                biased;
-                denial = &mut revoked => return Err(denial.into_status()),
-                message = messages.next() => message.transpose()?,
-            };
-            Ok(message.map(|message| (message, (messages, revoked))))
-        },
-    )
+impl RequestHandler {
+    /// Identifies the sender of `message`, and obtains the permit for it.
+    pub(super) fn authorize(
+        &self,
+        extensions: &Extensions,
+        message: &impl RequiresGrant,
+    ) -> Result<RequestPermit<'static>, Status> {
+        message.authorize(&self.identify_caller(extensions)?).map_err(Failure::into_status)
+    }
 }
 
 /// A response that may mention namespaces which the client is not allowed to see.
@@ -59,7 +50,6 @@ macro_rules! with_role {
 }
 
 with_role! {
-    "/sojourn.session.v1.SessionService/Revoke": session::v1::RevokeRequest;
     "/sojourn.directory.v1.DirectoryService/ListSessions": directory::v1::ListSessionsRequest;
     "/sojourn.directory.v1.DirectoryService/EndSession": directory::v1::EndSessionRequest;
     "/sojourn.directory.v1.DirectoryService/EndAllSessions": directory::v1::EndAllSessionsRequest;
@@ -106,14 +96,6 @@ impl FilterNamespacesByGrants for directory::v1::SetPolicyResponse {}
 impl FilterNamespacesByGrants for directory::v1::ListPoliciesResponse {
     fn remove_unauthorized_namespaces(mut self, caller: &Caller) -> Self {
         self.policies.retain(|policy| caller.can_see_namespace(&policy.namespace));
-        self
-    }
-}
-
-impl FilterNamespacesByGrants for export::v1::ListNamespacesResponse {
-    fn remove_unauthorized_namespaces(mut self, caller: &Caller) -> Self {
-        self.live_records.retain(|namespace, _| caller.can_see_namespace(namespace));
-        self.ended_records.retain(|namespace, _| caller.can_see_namespace(namespace));
         self
     }
 }

@@ -182,7 +182,7 @@ impl ClusterService for ClusterServiceImpl {
             next_layout_version: next_layout_version(&membership),
             unsynced_replica_ids: replica_ids_still_copying_data(&membership),
             sessions: engine_stats.records,
-            live_sessions: handler.estimate_live_sessions().await.ok(),
+            live_sessions: handler.request_service.estimate_live_sessions().await.ok(),
             uptime_ms: Some(self.uptime_ms()),
             resident_bytes: engine_stats.cache_bytes,
             held_bytes: engine_stats.held_bytes,

@@ -18,7 +18,6 @@ use sojourn_service::coordinator::{RequestedSession, is_reason_of_indirect_logou
 use sojourn_service::service::RequestPermit;
 use tonic::{Request, Response, Status};
 
-use super::access::RequiresGrant;
 use super::handler::RequestHandler;
 use super::status::{Failure, Reason};
 use super::timeout;
@@ -310,8 +309,7 @@ impl ExplainService for ExplainServiceImpl {
         request: Request<pb::ExplainRequest>,
     ) -> Result<Response<pb::ExplainResponse>, Status> {
         let (metadata, extensions, message) = request.into_parts();
-        let permit =
-            message.authorize(&self.handler.identify_caller(&extensions)?).map_err(Failure::into_status)?;
+        let permit = self.handler.authorize(&extensions, &message)?;
         let timeout = timeout::request_timeout(&metadata)?;
         let explained = self
             .handler

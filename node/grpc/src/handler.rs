@@ -33,7 +33,6 @@ pub(super) struct RequestHandler {
     pub(super) trace_sampler: TraceSampler,
     /// The number of CPU cores available to the process, or 0 if unknown.
     pub(super) cpu_cores: u32,
-    pub(super) cluster_secret: [u8; 32],
     pub(super) access_control: Arc<AccessControl>,
 }
 

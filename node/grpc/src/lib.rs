@@ -1,7 +1,7 @@
 //! The gRPC front end: decodes requests, obtains their permits, passes them to the request service, and encodes responses.
 //!
 //! Session requests never bypass the request service, so limits, access control and auditing are the same as on the
-//! Redis port. The cluster, feed, export and token services and the metrics page are here too.
+//! Redis port. The cluster service and the metrics page are here too.
 //!
 //! Start with `services.rs`, which assembles the services, and then read `session_service.rs`.
 
@@ -13,17 +13,15 @@ mod convert;
 mod diagnostics;
 mod directory;
 mod explain;
-mod export;
-mod feed;
+mod export_service;
+mod feed_service;
 mod forwarded;
 mod handler;
 mod health;
-mod http_operations;
 mod keep_alive;
 mod metrics;
 mod node_changes;
 mod pipeline;
-mod record_counts;
 mod region_service;
 mod services;
 mod session_service;
@@ -31,15 +29,16 @@ mod stall_timeout;
 mod stats;
 mod stream_shutdown;
 mod timeout;
-mod token_endpoints;
 mod token_service;
 
-pub use http_operations::{AdmittedSession, HttpOperations};
 pub use metrics::Metrics;
 pub use services::{APPLICATION_SERVICES, ApiDependencies, GrpcApi};
 pub use sojourn_replication::PubSubBroadcast;
+#[doc(inline)]
+pub use sojourn_service::service::tokens::{
+    AdmittedSession, ClientCredentials, HttpOperations, TokenEndpointError, TokenEndpoints,
+};
 pub use stream_shutdown::StreamShutdown;
-pub use token_endpoints::{ClientCredentials, TokenEndpointError, TokenEndpoints};
 
 pub use sojourn_base::status;
 

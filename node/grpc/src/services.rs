@@ -23,7 +23,8 @@ use sojourn_replication::{ForwardHandler, RemoteSessionLookupService, Replicatio
 use sojourn_service::access::AccessControl;
 use sojourn_service::coordinator::{CoordinatorDependencies, RequestCoordinator};
 use sojourn_service::readiness::{ReadinessMonitor, Verdict};
-use sojourn_service::service::SessionRequestService;
+use sojourn_service::service::tokens::{AccessTokenService, HttpOperations, TokenEndpoints};
+use sojourn_service::service::{ChangeFeedService, RecordExportService, SessionRequestService};
 use sojourn_storage::engine::Engine;
 use sojourn_storage::store::Store;
 use tokio::sync::watch;
@@ -34,18 +35,16 @@ use super::caller::mark_as_internal;
 use super::cluster_service::{ClusterServiceImpl, DiskAndIdKeyInfo};
 use super::directory::DirectoryServiceImpl;
 use super::explain::ExplainServiceImpl;
-use super::export::ExportServiceImpl;
-use super::feed::FeedServiceImpl;
+use super::export_service::ExportServiceImpl;
+use super::feed_service::FeedServiceImpl;
 use super::forwarded::ForwardedRequestHandler;
 use super::handler::RequestHandler;
 use super::health;
-use super::http_operations::HttpOperations;
 use super::metrics::Metrics;
 use super::pipeline::PipelinedSessionServer;
 use super::region_service::RegionServiceImpl;
 use super::session_service::SessionServiceImpl;
 use super::stream_shutdown::StreamShutdown;
-use super::token_endpoints::TokenEndpoints;
 use super::token_service::TokenServiceImpl;
 
 /// The gRPC services that a client can reach with an API key.
@@ -109,7 +108,9 @@ pub struct GrpcApi {
     readiness_for_health_checks: Arc<Readiness>,
     tls: NodeTls,
     log_filter_handle: Option<Arc<LoggingHandle>>,
-    token_issuer: Arc<TokenIssuer>,
+    feed: Arc<ChangeFeedService>,
+    exports: Arc<RecordExportService>,
+    tokens: AccessTokenService,
     crypto_key_summary: DiskAndIdKeyInfo,
 }
 
@@ -148,6 +149,7 @@ impl GrpcApi {
             &parts.key_secret,
             &parts.id_keys,
         );
+        let service = Arc::new(service);
         let readiness = ReadinessMonitor::start(
             coordinator.clone(),
             parts.replication.clone(),
@@ -156,14 +158,13 @@ impl GrpcApi {
         );
         let handler = Arc::new(RequestHandler {
             readiness,
-            request_service: Arc::new(service),
+            request_service: service.clone(),
             pipeline_logouts: LogoutTasks::new(coordinator.env.spawn.clone()),
             coordinator,
             replication: parts.replication,
             message_bytes_max: parts.config.transport.message_bytes_max,
             trace_sampler: TraceSampler::new(&parts.config.telemetry),
             cpu_cores: parts.cores,
-            cluster_secret: parts.key_secret,
             access_control: parts.access,
         });
         Self {
@@ -174,7 +175,9 @@ impl GrpcApi {
             readiness_for_health_checks: parts.serving,
             tls: parts.tls,
             log_filter_handle: parts.logs,
-            token_issuer: parts.tokens,
+            feed: Arc::new(ChangeFeedService::new(service.clone())),
+            exports: Arc::new(RecordExportService::new(service.clone(), &parts.key_secret)),
+            tokens: AccessTokenService::new(service, parts.tokens),
             crypto_key_summary: DiskAndIdKeyInfo {
                 disk_key_kind: disk_key_kind(&parts.config.keys),
                 session_id_hash_key_fingerprints: parts.id_keys.fingerprints(),
@@ -249,7 +252,8 @@ impl GrpcApi {
     /// clients.
     #[must_use]
     pub fn token_endpoints(&self, passwords: Arc<PasswordStore>) -> TokenEndpoints {
-        TokenEndpoints::new(self.handler.clone(), self.token_issuer.clone(), passwords)
+        let access_control = self.handler.access_control.clone();
+        TokenEndpoints::new(self.request_service().clone(), self.tokens.clone(), access_control, passwords)
     }
 
     /// Returns all client-facing services for the node's gRPC port, and starts the health reporting task.
@@ -259,16 +263,23 @@ impl GrpcApi {
         let stopping = &self.stream_shutdown.stopping;
         let cluster =
             self.cluster_service().max_decoding_message_size(bytes_max).max_encoding_message_size(bytes_max);
-        let feeds = FeedServiceServer::new(FeedServiceImpl::new(self.handler.clone(), stopping.clone()))
-            .max_decoding_message_size(bytes_max)
-            .max_encoding_message_size(bytes_max);
+        let feeds = FeedServiceServer::new(FeedServiceImpl {
+            handler: self.handler.clone(),
+            feed: self.feed.clone(),
+            shutdown_token: stopping.clone(),
+        })
+        .max_decoding_message_size(bytes_max)
+        .max_encoding_message_size(bytes_max);
         let explanations = ExplainServiceServer::new(ExplainServiceImpl::new(self.handler.clone()))
             .max_decoding_message_size(bytes_max)
             .max_encoding_message_size(bytes_max);
-        let exports =
-            ExportServiceServer::new(ExportServiceImpl::new(self.handler.clone(), stopping.clone()))
-                .max_decoding_message_size(bytes_max)
-                .max_encoding_message_size(bytes_max);
+        let exports = ExportServiceServer::new(ExportServiceImpl {
+            handler: self.handler.clone(),
+            exports: self.exports.clone(),
+            shutdown_token: stopping.clone(),
+        })
+        .max_decoding_message_size(bytes_max)
+        .max_encoding_message_size(bytes_max);
         let region = RegionServiceServer::new(RegionServiceImpl { handler: self.handler.clone() })
             .max_decoding_message_size(bytes_max)
             .max_encoding_message_size(bytes_max);
@@ -293,7 +304,7 @@ impl GrpcApi {
     /// Returns the operations of the HTTP port that are not gRPC methods.
     #[must_use]
     pub fn http_operations(&self) -> HttpOperations {
-        HttpOperations::new(self.handler.clone(), self.token_issuer.clone())
+        HttpOperations::new(self.request_service().clone(), self.tokens.clone())
     }
 
     fn application_routes(&self) -> Routes {
@@ -303,10 +314,12 @@ impl GrpcApi {
         let directory = DirectoryServiceServer::new(DirectoryServiceImpl::new(self.handler.clone()))
             .max_decoding_message_size(bytes_max)
             .max_encoding_message_size(bytes_max);
-        let tokens =
-            TokenServiceServer::new(TokenServiceImpl::new(self.handler.clone(), self.token_issuer.clone()))
-                .max_decoding_message_size(bytes_max)
-                .max_encoding_message_size(bytes_max);
+        let tokens = TokenServiceServer::new(TokenServiceImpl {
+            handler: self.handler.clone(),
+            tokens: self.tokens.clone(),
+        })
+        .max_decoding_message_size(bytes_max)
+        .max_encoding_message_size(bytes_max);
         Routes::new(sessions).add_service(directory).add_service(tokens)
     }
 }

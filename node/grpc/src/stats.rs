@@ -1,16 +1,26 @@
 //! Statistics that appear both in a node's metrics and in its status response.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_base::telemetry::{HistogramSnapshot, RequestMethod};
 use sojourn_model::session::Partition;
 use sojourn_proto::cluster::v1 as pb;
 use sojourn_storage::engine::EngineStats;
+use sojourn_storage::store::Store;
 
 use super::handler::RequestHandler;
 
 impl RequestHandler {
+    /// Returns the node's used and free disk space, in bytes. If unavailable, the used space is 0 and the
+    /// free space is `None`. The query runs on a blocking thread, so it does not stall other tasks.
+    pub(super) async fn used_and_free_disk_bytes(&self, store: &Arc<dyn Store>) -> (u64, Option<u64>) {
+        let store = store.clone();
+        let query = move || (store.disk_bytes().unwrap_or_default(), store.free_bytes().unwrap_or_default());
+        self.coordinator.env.spawn.run_blocking(query).await.unwrap_or_default()
+    }
+
     /// Returns how far this node may be behind on each region's logouts. With a lag of 2 seconds, it may be
     /// missing the logouts of the last 2 seconds. Each lag is the maximum over this node's partitions, or
     /// `None` if it is unknown for any of them.

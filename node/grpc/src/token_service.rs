@@ -1,355 +1,57 @@
-//! Implements `sojourn.token.v1.TokenService`, which issues and introspects access tokens.
+//! Implements `sojourn.token.v1.TokenService`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
-use sojourn_base::env::Rng;
-use sojourn_model::session::{Key, SessionIdSecretHash};
-use sojourn_model::tokens::{
-    ATTRIBUTE_CLAIMS_BYTES_MAX, AttributeClaims, AttributeClaimsError, Claims, TokenIssuer,
-};
 use sojourn_proto::token::v1 as pb;
 use sojourn_proto::token::v1::token_service_server::TokenService;
-use sojourn_replication::Consistency;
-use sojourn_service::coordinator::{
-    LiveSession, OperationOutcome, PrincipalName, ReadOptions, ReadResult, RotateSessionRequest,
-    SessionChanges, SessionOperation, TokenSubject, WriteOptions, WriteResult,
-};
-use sojourn_service::service::{self, RequestPermit, RequestWaitReason};
+use sojourn_service::service::tokens::AccessTokenService;
 use tonic::{Request, Response, Status};
 
-use super::access::RequiresGrant;
 use super::handler::RequestHandler;
-use super::status::{Failure, Reason};
-use super::{convert, timeout};
+use super::status::Failure;
+use super::timeout::request_timeout;
 
-const TOKEN_LIFETIME_MS_DEFAULT: u64 = 300_000;
-const TOKEN_LIFETIME_MS_MAX: u64 = 3_600_000;
-const TOKEN_AUDIENCE_BYTES_MAX: usize = 256;
-const REFRESH_PEEK_TIMEOUT: Duration = Duration::from_millis(200);
-/// The length of a key or certificate thumbprint, which is a SHA-256 hash in unpadded base64url.
-const THUMBPRINT_BASE64_LEN: usize = 43;
-
-/// The implementation of the gRPC `TokenService`.
 pub(super) struct TokenServiceImpl {
-    handler: Arc<RequestHandler>,
-    token_issuer: Arc<TokenIssuer>,
+    pub(super) handler: Arc<RequestHandler>,
+    pub(super) tokens: AccessTokenService,
 }
 
-/// The session that a token is issued for, as a read or a rotation returned it.
-pub(super) struct TokenSession {
-    pub(super) session: LiveSession,
-    pub(super) session_key: Key,
-    new_session_id: String,
-    causal_token: Bytes,
-}
-
-impl TokenServiceImpl {
-    #[must_use]
-    pub(super) fn new(handler: Arc<RequestHandler>, token_issuer: Arc<TokenIssuer>) -> Self {
-        Self { handler, token_issuer }
+#[tonic::async_trait]
+impl TokenService for TokenServiceImpl {
+    async fn mint(&self, request: Request<pb::MintRequest>) -> Result<Response<pb::MintResponse>, Status> {
+        let permit = self.handler.authorize(request.extensions(), request.get_ref())?;
+        let timeout = request_timeout(request.metadata())?;
+        let response = self.tokens.issue_access_token(&permit, request.into_inner(), timeout).await;
+        response.map(Response::new).map_err(Failure::into_status)
     }
 
-    async fn issue_access_token(
+    async fn refresh(
         &self,
-        permit: &RequestPermit<'_>,
-        request: pb::MintRequest,
-        timeout: Option<Duration>,
-    ) -> Result<pb::MintResponse, Failure> {
-        validate_mint_request(&request)?;
-        let session = self.run_session_operation(permit, &request, read_login(&request), timeout).await?;
-        self.sign_with_claims(permit, &request, session).await
+        request: Request<pb::RefreshRequest>,
+    ) -> Result<Response<pb::MintResponse>, Status> {
+        let permit = self.handler.authorize(request.extensions(), request.get_ref())?;
+        let timeout = request_timeout(request.metadata())?;
+        let response = self.tokens.refresh_access_token(&permit, request.into_inner(), timeout).await;
+        response.map(Response::new).map_err(Failure::into_status)
     }
 
-    async fn refresh_access_token(
+    async fn introspect(
         &self,
-        permit: &RequestPermit<'_>,
-        request: pb::RefreshRequest,
-        timeout: Option<Duration>,
-    ) -> Result<pb::MintResponse, Failure> {
-        let pb::RefreshRequest { idempotency_key, .. } = request;
-        let mint = pb::MintRequest {
-            namespace: request.namespace,
-            session_id: request.session_id,
-            audience: request.audience,
-            lifetime_ms: request.lifetime_ms,
-            key_thumbprint: request.key_thumbprint,
-            certificate_thumbprint: request.certificate_thumbprint,
-            causal_token: request.causal_token,
-        };
-        validate_mint_request(&mint)?;
-        let earlier_token = self.sign_before_rotation(permit, &mint, timeout).await?;
-        let causal_token = mint.causal_token.clone();
-        // The session ID is the refresh token. Rotate it without a grace period, and revoke the session if
-        // the old ID is reused.
-        let rotate = RotateSessionRequest {
-            new_id: SessionIdSecretHash::FOR_UNROTATED_ID,
-            grace_ms: Some(0),
-            changes: SessionChanges::default(),
-            touch: true,
-            return_session: true,
-            revoke_if_old_id_presented: true,
-            options: WriteOptions { idempotency_key, causal_token, ..WriteOptions::default() },
-        };
-        let session =
-            self.run_session_operation(permit, &mint, SessionOperation::Rotate(rotate), timeout).await?;
-        let (session_id, causal_token) = (session.new_session_id.clone(), session.causal_token.clone());
-        match (self.sign_with_claims(permit, &mint, session).await, earlier_token) {
-            // A concurrent write has removed the login or spoiled a claim. The client needs the new ID, so the refresh
-            // counts as preceding that write.
-            (Err(_), Some(token)) => Ok(pb::MintResponse { session_id, causal_token, ..token }),
-            (result, _) => result,
-        }
+        request: Request<pb::IntrospectRequest>,
+    ) -> Result<Response<pb::IntrospectResponse>, Status> {
+        let permit = self.handler.authorize(request.extensions(), request.get_ref())?;
+        let timeout = request_timeout(request.metadata())?;
+        let response = self.tokens.introspect(&permit, request.into_inner(), timeout).await;
+        response.map(Response::new).map_err(Failure::into_status)
     }
 
-    /// Fails if no token can be issued for the session, so that a failed refresh leaves the ID unchanged. Returns `None`
-    /// for an old ID, which is either a retry or a reuse that ends the session. The rotation handles both.
-    async fn sign_before_rotation(
+    async fn get_keys(
         &self,
-        permit: &RequestPermit<'_>,
-        request: &pb::MintRequest,
-        timeout: Option<Duration>,
-    ) -> Result<Option<pb::MintResponse>, Failure> {
-        // Check the ID first, because a read would record a legitimate retry as a replay.
-        let RequestHandler { coordinator, request_service, .. } = &*self.handler;
-        let is_replaced = |deadline| async move {
-            let targets =
-                request_service.list_possible_storage_keys_for_id(permit, &request.session_id).await?;
-            coordinator.is_id_replaced(*targets.first().ok_or_else(Failure::not_found)?, deadline).await
-        };
-        if coordinator.run_with_in_flight_slot(Some(REFRESH_PEEK_TIMEOUT), is_replaced).await.unwrap_or(false)
-        {
-            return Ok(None);
-        }
-        // A refresh is a write, so the policy's read consistency does not apply.
-        let read = SessionOperation::Read(ReadOptions {
-            consistency: Some(Consistency::LocalOne),
-            causal_token: request.causal_token.clone(),
-            ..ReadOptions::default()
-        });
-        match self.run_session_operation(permit, request, read, timeout).await {
-            Ok(session) => self.sign_with_claims(permit, request, session).await.map(Some),
-            Err(failure) if matches!(failure.reason(), Reason::SessionRotated | Reason::SessionNotFound) => {
-                Ok(None)
-            }
-            Err(failure) => Err(failure),
-        }
+        request: Request<pb::GetKeysRequest>,
+    ) -> Result<Response<pb::GetKeysResponse>, Status> {
+        self.handler.authorize(request.extensions(), request.get_ref())?;
+        // This method never waits, but it rejects a malformed timeout like the others.
+        request_timeout(request.metadata())?;
+        Ok(Response::new(self.tokens.public_keys()))
     }
-
-    async fn sign_with_claims(
-        &self,
-        permit: &RequestPermit<'_>,
-        request: &pb::MintRequest,
-        session: TokenSession,
-    ) -> Result<pb::MintResponse, Failure> {
-        let attributes = self.attribute_claims(&session.session).await?;
-        self.sign_token(permit, request, session, attributes).await
-    }
-
-    /// Reads the session or rotates its ID, as `operation` specifies.
-    pub(super) async fn run_session_operation(
-        &self,
-        permit: &RequestPermit<'_>,
-        request: &pb::MintRequest,
-        operation: SessionOperation,
-        timeout: Option<Duration>,
-    ) -> Result<TokenSession, Failure> {
-        let session_request = service::SessionRequest::new(request.session_id.clone(), operation);
-        let response = self
-            .handler
-            .request_service
-            .resume_request(permit, session_request, RequestWaitReason::NeedsAsyncHandling, timeout)
-            .await?;
-        let service::SessionResponse { outcome, session_key, new_session_id, .. } = response;
-        let (OperationOutcome::Read(ReadResult { session, causal_token, .. })
-        | OperationOutcome::Rotated(WriteResult { session: Some(session), causal_token, .. })) = outcome
-        else {
-            return Err(Failure::new(Reason::Internal, "unexpected response type"));
-        };
-        Ok(TokenSession { session, session_key, new_session_id, causal_token })
-    }
-
-    /// Returns the session's attributes that its namespace's policy lists as claims.
-    pub(super) async fn attribute_claims(&self, session: &LiveSession) -> Result<AttributeClaims, Failure> {
-        let policy = self.handler.coordinator.policy(&session.namespace).await?;
-        let attributes = session.attributes.iter().map(|(name, value)| (name.as_str(), value));
-        AttributeClaims::select(policy.token_claim_names(), attributes).map_err(|error| {
-            let failure =
-                |reason| Failure::new(reason, error.to_string()).with_metadata("field", "token_claims");
-            match error {
-                AttributeClaimsError::TooLarge(bytes) => failure(Reason::LimitExceeded)
-                    .with_metadata("limit", ATTRIBUTE_CLAIMS_BYTES_MAX)
-                    .with_metadata("actual", bytes),
-                AttributeClaimsError::Unportable(_) => failure(Reason::InvalidField),
-            }
-        })
-    }
-
-    /// Signs an access token for the session's logged-in user.
-    pub(super) async fn sign_token(
-        &self,
-        permit: &RequestPermit<'_>,
-        request: &pb::MintRequest,
-        TokenSession { session, session_key, new_session_id, causal_token }: TokenSession,
-        attributes: AttributeClaims,
-    ) -> Result<pb::MintResponse, Failure> {
-        let user_generation = session.user_generation();
-        let auth = session
-            .auth
-            .map(convert::encode_auth_state)
-            .filter(|auth| !auth.principal.is_empty())
-            .ok_or_else(|| {
-                Failure::new(Reason::LoginNeeded, "the session is not logged in")
-                    .with_metadata("missing", "login")
-            })?;
-        let now_ms = self.handler.coordinator.env.clock.wall_ms();
-        // Released verifiers require the `auth_time` claim. If the login has no time, use its time in the
-        // principal's session list. Failing that, use the session's creation time, which is the earliest
-        // possible.
-        let auth_time_ms = match auth.auth_time_ms {
-            0 => {
-                let listed_login = self.handler.coordinator.load_login_time_ms(
-                    &request.namespace,
-                    &auth.principal,
-                    session_key,
-                    now_ms,
-                );
-                listed_login.await?.unwrap_or(session.created_at_ms)
-            }
-            explicit_ms => explicit_ms,
-        };
-        let lifetime_ms =
-            if request.lifetime_ms == 0 { TOKEN_LIFETIME_MS_DEFAULT } else { request.lifetime_ms };
-        let exp = now_ms.saturating_add(lifetime_ms).min(session.absolute_deadline_ms) / 1_000;
-        let jti: u128 = self.handler.coordinator.env.rng.with(|rng| rng.random());
-        let claims = Claims {
-            iss: self.token_issuer.issuer.clone(),
-            sub: auth.principal,
-            aud: request.audience.clone(),
-            exp,
-            iat: now_ms / 1_000,
-            jti: Claims::format_token_id(jti, user_generation),
-            client_id: permit.caller().name().unwrap_or_default().to_owned(),
-            sid: sid_claim(session_key),
-            namespace: request.namespace.clone(),
-            acr: auth.level.to_string(),
-            amr: auth.methods,
-            auth_time: auth_time_ms / 1_000,
-            roles: auth.roles,
-            cnf: requested_thumbprint_bindings(request)
-                .map(|(_, claim, it)| (claim.to_owned(), it.clone()))
-                .collect(),
-        };
-        let signing_error = |_| Failure::new(Reason::Internal, "cannot sign the token");
-        let access_token =
-            self.token_issuer.sign_with_attributes(&claims, &attributes).map_err(signing_error)?;
-        Ok(pb::MintResponse {
-            access_token,
-            expires_at_ms: exp * 1_000,
-            session_id: new_session_id,
-            causal_token,
-        })
-    }
-
-    pub(super) async fn introspect(
-        &self,
-        permit: &RequestPermit<'_>,
-        request: pb::IntrospectRequest,
-        timeout: Option<Duration>,
-    ) -> Result<pb::IntrospectResponse, Failure> {
-        let coordinator = &self.handler.coordinator;
-        let verified = self.token_issuer.verify(&request.access_token, coordinator.env.clock.wall_ms());
-        let Some(claims) = verified.filter(|claims| claims.namespace == request.namespace) else {
-            return Ok(pb::IntrospectResponse::default());
-        };
-
-        let live = self
-            .handler
-            .request_service
-            .run_with_admission_and_audit(permit, timeout, |deadline| {
-                coordinator.is_token_active(token_subject(&claims), deadline)
-            })
-            .await?;
-        let claims = TokenIssuer::claims_json(&request.access_token).unwrap_or_default();
-        Ok(if live { pb::IntrospectResponse { active: true, claims } } else { Default::default() })
-    }
-}
-
-/// Formats a session key as the `sid` claim.
-pub(super) fn sid_claim(session_key: Key) -> String {
-    format!("{:032x}", u128::from_be_bytes(session_key.0))
-}
-
-pub(super) fn token_subject(claims: &Claims) -> TokenSubject<'_> {
-    TokenSubject {
-        name: PrincipalName { namespace: &claims.namespace, principal: &claims.sub },
-        session_key: Key(u128::from_str_radix(&claims.sid, 16).unwrap_or_default().to_be_bytes()),
-        user_generation: claims.user_generation(),
-    }
-}
-
-/// Builds a read that requires a login, because a token's subject is the session's principal.
-fn read_login(request: &pb::MintRequest) -> SessionOperation {
-    let causal_token = request.causal_token.clone();
-    SessionOperation::Read(ReadOptions { causal_token, login_level_min: 1, ..ReadOptions::default() })
-}
-
-/// Returns the thumbprints of the client key and certificate to which the request wants its access token
-/// bound, if any. Each item is (request field name, key in the token's `cnf` claim, thumbprint).
-fn requested_thumbprint_bindings(
-    request: &pb::MintRequest,
-) -> impl Iterator<Item = (&'static str, &'static str, &String)> {
-    let all = [
-        ("key_thumbprint", "jkt", &request.key_thumbprint),
-        ("certificate_thumbprint", "x5t#S256", &request.certificate_thumbprint),
-    ];
-    all.into_iter().filter(|(.., thumbprint)| !thumbprint.is_empty())
-}
-
-fn validate_mint_request(request: &pb::MintRequest) -> Result<(), Failure> {
-    if !(1..=TOKEN_AUDIENCE_BYTES_MAX).contains(&request.audience.len()) {
-        return Err(Failure::invalid_field("audience", "1 to 256 bytes long"));
-    }
-    if request.lifetime_ms > TOKEN_LIFETIME_MS_MAX || (1..1_000).contains(&request.lifetime_ms) {
-        return Err(Failure::invalid_field("lifetime_ms", "0, or 1000 to 3600000"));
-    }
-    let is_thumbprint = |text: &str| {
-        text.len() == THUMBPRINT_BASE64_LEN
-            && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
-    };
-    if let Some((field, ..)) = requested_thumbprint_bindings(request).find(|(.., it)| !is_thumbprint(it)) {
-        return Err(Failure::invalid_field(field, "empty, or 43 base64url characters"));
-    }
-    Ok(())
-}
-
-/// Generates the `TokenService` implementation from a list of RPC methods and their handlers. Each generated
-/// method authorizes the request, parses its timeout, and runs the handler.
-macro_rules! unary {
-    ($($method:ident: $request:ident -> $response:ident by |$self:ident, $permit:ident, $message:ident, $timeout:ident| $call:expr;)*) => {
-        #[tonic::async_trait]
-        impl TokenService for TokenServiceImpl {
-            $(async fn $method(
-                &self,
-                request: Request<pb::$request>,
-            ) -> Result<Response<pb::$response>, Status> {
-                let (metadata, extensions, $message) = request.into_parts();
-                let $self = self;
-                let $permit = $message.authorize(&self.handler.identify_caller(&extensions)?).map_err(Failure::into_status)?;
-                let $timeout = timeout::request_timeout(&metadata)?;
-                $call.await.map(Response::new).map_err(Failure::into_status)
-            })*
-        }
-    };
-}
-
-unary! {
-    mint: MintRequest -> MintResponse by |this, permit, message, timeout| Self::issue_access_token(this, &permit, message, timeout);
-    refresh: RefreshRequest -> MintResponse by |this, permit, message, timeout| Self::refresh_access_token(this, &permit, message, timeout);
-    introspect: IntrospectRequest -> IntrospectResponse by |this, permit, message, timeout| Self::introspect(this, &permit, message, timeout);
-    get_keys: GetKeysRequest -> GetKeysResponse by |this, _permit, _message, _timeout| async {
-        let answered_at_ms = this.handler.coordinator.env.clock.wall_ms();
-        Ok::<_, Failure>(pb::GetKeysResponse { jwks: this.token_issuer.jwks_json(answered_at_ms), answered_at_ms, issuer: this.token_issuer.issuer.clone() })
-    };
 }

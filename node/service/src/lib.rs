@@ -1,8 +1,8 @@
-//! The request service, which the gRPC and Redis front ends share.
+//! The request service, which the gRPC, HTTP and Redis front ends share.
 //!
 //! | module | responsibility |
 //! |---|---|
-//! | [`service`] | Permits, limits, quotas, session IDs, forwarding, and Redis keys at their owners. |
+//! | [`service`] | Permits, limits, quotas, session IDs, forwarding, Redis keys, the change feed, exports and access tokens. |
 //! | [`coordinator`] | Runs operations on the sessions that this node stores, and waits for other replicas. |
 //! | [`access`] | Grants, the role that each method needs, rate limits, and delays after wrong passwords. |
 //! | [`audit`] | The tamper-evident audit log. |

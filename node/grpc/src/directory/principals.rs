@@ -66,7 +66,8 @@ impl RequestHandler {
         };
         // The logout has succeeded, so a failed inspection must not turn it into an error.
         if request.inspect_namespace
-            && let Ok(without_user) = self.estimate_sessions_without_user(&request.namespace).await
+            && let Ok(without_user) =
+                self.request_service.estimate_sessions_without_user(&request.namespace).await
         {
             response.sessions_without_user = without_user.unwrap_or(0);
             response.namespace_unknown = without_user.is_none()

@@ -8,7 +8,7 @@ use tonic::{Request, Response, Status};
 
 use super::super::handler::RequestHandler;
 use super::super::timeout;
-use crate::access::{FilterNamespacesByGrants, RequiresGrant};
+use crate::access::FilterNamespacesByGrants;
 use crate::status::Failure;
 
 /// The gRPC service that lists and revokes a user's sessions, and manages namespace policies.
@@ -33,13 +33,12 @@ macro_rules! unary {
                 request: Request<pb::$request>,
             ) -> Result<Response<pb::$response>, Status> {
                 let (metadata, extensions, message) = request.into_parts();
-                let caller = self.handler.identify_caller(&extensions)?;
                 let timeout = timeout::request_timeout(&metadata)?;
-                let permit = message.authorize(&caller).map_err(Failure::into_status)?;
+                let permit = self.handler.authorize(&extensions, &message)?;
                 $(let $permit = &permit;)?
                 let serve = |deadline| self.handler.$handler($($permit,)? message, deadline);
                 let response = self.handler.request_service.run_with_admission_and_audit(&permit, timeout, serve).await;
-                response.map(|response| Response::new(response.remove_unauthorized_namespaces(&caller))).map_err(Failure::into_status)
+                response.map(|response| Response::new(response.remove_unauthorized_namespaces(permit.caller()))).map_err(Failure::into_status)
             })*
         }
     };

@@ -125,7 +125,7 @@ impl Metrics {
     async fn add_session_metrics(&self, page: &mut MetricsPage, stats: &EngineStats) {
         // If the sessions cannot be counted, report 0 instead of failing the scrape. The next scrape tries
         // again.
-        let live = self.handler.estimate_live_sessions().await.unwrap_or_default();
+        let live = self.handler.request_service.estimate_live_sessions().await.unwrap_or_default();
         page.add_gauge("sojourn_live_sessions", "Live sessions stored on this node", count_to_f64(live));
         page.add_gauge(
             "sojourn_records",

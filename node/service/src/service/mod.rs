@@ -3,30 +3,42 @@
 //! It handles authorization, rate limits, in-flight limits, quotas, the audit log, request metrics, session
 //! IDs and forwarding. A front end decodes a request, obtains a [`RequestPermit`], calls
 //! [`Service::attempt_request`], calls [`Service::resume_request`] if the request must wait, and encodes the
-//! response. Requests for Redis keys follow the same steps in [`keys`]. Protobuf is used only as the wire
+//! response. Requests for Redis keys follow the same steps in [`keys`]. For both, protobuf is only the wire
 //! format between nodes, in `forward` and `keys::wire`.
+//!
+//! The change feed, exports and access tokens are in `feed`, `export` and `tokens`. They take and return the
+//! API's protobuf messages, but use the permit's namespace instead of the message's.
 
 mod audit;
 mod batch;
 mod create;
 mod dispatch;
+mod export;
+mod feed;
 mod format;
 pub mod forward;
 mod ids;
 pub mod keys;
 mod metrics;
 mod permit;
+mod protobuf;
+mod record_counts;
 mod request;
 mod retries;
 mod sessions;
 mod target;
+#[doc(hidden)]
+pub mod tokens;
 
 use std::sync::Arc;
 
 pub use batch::BatchRead;
+pub use export::RecordExportService;
+pub use feed::ChangeFeedService;
 pub(crate) use forward::SessionIdCipher;
 pub use ids::is_well_formed_session_id;
 pub use permit::RequestPermit;
+pub use protobuf::encode_session;
 pub use request::{MalformedOperation, RequestSource, SessionRequest, SessionResponse};
 pub use sessions::RequestWaitReason;
 

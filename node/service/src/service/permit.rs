@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use futures::stream::{self, Stream, StreamExt};
 use sojourn_base::status::Failure;
 use sojourn_base::telemetry::RequestMethod;
 
@@ -122,6 +123,26 @@ impl<'a> RequestPermit<'a> {
     pub fn namespace(&self) -> &str {
         &self.namespace
     }
+}
+
+/// Wraps the response stream `messages` so that it ends with a `NOT_GRANTED` error as soon as the client
+/// loses the access right that `permit` was issued for.
+pub(super) fn end_stream_when_grant_removed<T>(
+    messages: impl Stream<Item = Result<T, Failure>>,
+    permit: RequestPermit<'static>,
+) -> impl Stream<Item = Result<T, Failure>> {
+    stream::try_unfold(
+        (Box::pin(messages), Box::pin(permit.wait_until_role_revoked())),
+        |(mut messages, mut revoked)| async {
+            // `biased` checks for the removal first, so a message that is already available cannot follow it.
+            let message = tokio::select! {
+                biased;
+                denial = &mut revoked => return Err(denial),
+                message = messages.next() => message.transpose()?,
+            };
+            Ok(message.map(|message| (message, (messages, revoked))))
+        },
+    )
 }
 
 impl SessionRequestService {

@@ -1,14 +1,14 @@
 //! Encodes an operation for forwarding to another node.
 
-use bytes::Bytes;
 use sojourn_model::command::Changes;
-use sojourn_model::session::{AuthState, SessionFieldName, Value, ValueKind};
+use sojourn_model::session::SessionFieldName;
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::Durability;
 
 use crate::coordinator::{ReadOptions, RevocationWaitOptions, SessionOperation, WriteOptions};
+use crate::service::protobuf::{encode_auth_state, encode_value};
 
 /// Encodes an operation as the request that a gRPC client would send.
 pub fn encode_request(namespace: &str, session_id: &str, operation: &SessionOperation) -> Call {
@@ -32,7 +32,7 @@ pub fn encode_request(namespace: &str, session_id: &str, operation: &SessionOper
             let update = request.requested_update();
             let expected = update.expected.iter().map(|expected| pb::Expectation {
                 name: expected.name.to_string(),
-                value: expected.value.as_ref().map(encode_value),
+                value: expected.value.clone().map(encode_value),
             });
             Call::Update(pb::UpdateRequest {
                 namespace,
@@ -130,34 +130,13 @@ fn encode_changes(changes: &Changes, device: &str) -> pb::Changes {
         set_attributes: changes
             .set_attributes
             .iter()
-            .map(|(name, attribute)| (name.to_string(), encode_value(attribute)))
+            .map(|(name, attribute)| (name.to_string(), encode_value(attribute.clone())))
             .collect(),
         remove_attributes: names_to_strings(&changes.remove_attributes),
         add_counters: changes.add_counters.iter().map(|(name, amount)| (name.to_string(), *amount)).collect(),
         change_sets: sets.collect(),
-        set_auth: changes.set_auth.as_ref().map(encode_auth_state),
+        set_auth: changes.set_auth.clone().map(encode_auth_state),
         device: device.to_owned(),
-    }
-}
-
-fn encode_value(value: &Value) -> pb::Value {
-    let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-    let kind = match value.kind {
-        ValueKind::Data => pb::value::Kind::Data(value.bytes.clone()),
-        ValueKind::Text => pb::value::Kind::Text(text(&value.bytes)),
-        ValueKind::Json => pb::value::Kind::Json(text(&value.bytes)),
-    };
-    pb::Value { kind: Some(kind) }
-}
-
-fn encode_auth_state(auth: &AuthState) -> pb::AuthBlock {
-    pb::AuthBlock {
-        principal: auth.principal.to_string(),
-        level: auth.level,
-        methods: names_to_strings(&auth.methods),
-        auth_time_ms: auth.auth_time_ms,
-        roles: names_to_strings(&auth.roles),
-        csrf_secret: auth.csrf_secret.clone(),
     }
 }
 

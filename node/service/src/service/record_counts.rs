@@ -1,15 +1,13 @@
-//! Counts the sessions that this node stores, and reports its disk usage.
+//! Counts the sessions that this node stores.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
+use sojourn_base::status::Failure;
 use sojourn_model::session::{Key, Partition, SessionIdSecretHash, SessionView};
-use sojourn_service::coordinator::RequestedSession;
-use sojourn_storage::store::Store;
 
-use super::handler::RequestHandler;
-use super::status::Failure;
+use crate::coordinator::RequestedSession;
+use crate::service::SessionRequestService;
 
 /// The maximum number of records that one call to `count_records` or `estimate_live_sessions` scans.
 const RECORDS_SCANNED_PER_COUNT_MAX: usize = 4_096;
@@ -36,15 +34,7 @@ pub(super) struct RecordCounts {
     scanned_record_count: usize,
 }
 
-impl RequestHandler {
-    /// Returns the node's used and free disk space, in bytes. If unavailable, the used space is 0 and the
-    /// free space is `None`. The query runs on a blocking thread, so it does not stall other tasks.
-    pub(super) async fn used_and_free_disk_bytes(&self, store: &Arc<dyn Store>) -> (u64, Option<u64>) {
-        let store = store.clone();
-        let query = move || (store.disk_bytes().unwrap_or_default(), store.free_bytes().unwrap_or_default());
-        self.coordinator.env.spawn.run_blocking(query).await.unwrap_or_default()
-    }
-
+impl SessionRequestService {
     /// Counts up to `RECORDS_SCANNED_PER_COUNT_MAX` records in `partition` by namespace, starting after the
     /// key `after`.
     ///
@@ -58,24 +48,23 @@ impl RequestHandler {
         self.count_records_with_limit(partition, after, RECORDS_SCANNED_PER_COUNT_MAX).await
     }
 
-    /// Returns the number of live sessions in the partitions that this node serves.
+    /// Unstable. Returns the number of live sessions in the partitions that this node serves.
     ///
-    /// If there are more than [`RECORDS_SCANNED_PER_COUNT_MAX`] records, or the scan takes longer than
-    /// [`SESSION_COUNT_TIME_BUDGET`], the result is extrapolated from the scanned records. Those records are
+    /// If there are more than `RECORDS_SCANNED_PER_COUNT_MAX` records, or the scan takes longer than
+    /// `SESSION_COUNT_TIME_BUDGET`, the result is extrapolated from the scanned records. Those records are
     /// an unbiased sample, because keys are hashes.
     ///
     /// # Errors
     /// Fails if the disk cannot be read or the clock cannot be trusted.
-    pub(super) async fn estimate_live_sessions(&self) -> Result<u64, Failure> {
+    #[doc(hidden)]
+    pub async fn estimate_live_sessions(&self) -> Result<u64, Failure> {
         self.estimate(|counts| counts.live_count_by_namespace.values().sum()).await
     }
 
-    /// Like [`Self::estimate_live_sessions`], for the sessions of `namespace` that have no principal. Returns `None` if
-    /// the sample contains no record of that namespace.
-    pub(super) async fn estimate_sessions_without_user(
-        &self,
-        namespace: &str,
-    ) -> Result<Option<u64>, Failure> {
+    /// Unstable. Like [`Self::estimate_live_sessions`], for the sessions of `namespace` that have no principal.
+    /// Returns `None` if the sample contains no record of that namespace.
+    #[doc(hidden)]
+    pub async fn estimate_sessions_without_user(&self, namespace: &str) -> Result<Option<u64>, Failure> {
         let mut is_in_sample = false;
         let count = self
             .estimate(|counts| {
@@ -127,7 +116,7 @@ impl RequestHandler {
             let items_max = RECORDS_PER_SCAN_BATCH.min(records_max - totals.scanned_record_count);
             let page = self.coordinator.engine.scan(partition, totals.resume_after_key, items_max).await?;
             let now_ms = self.coordinator.engine.trusted_wall_ms()?;
-            for (key, state) in page.iter().filter(|(key, _)| !self.request_service.is_format_flag(*key)) {
+            for (key, state) in page.iter().filter(|(key, _)| !self.is_format_flag(*key)) {
                 let target =
                     RequestedSession { key: *key, partition, shown: SessionIdSecretHash::FOR_UNROTATED_ID };
                 let is_live = self.coordinator.is_live(target, state, now_ms).await?;

@@ -9,13 +9,13 @@
 //! - The version vector of the delivered writes, as a causal token.
 
 use bytes::Bytes;
+use sojourn_base::status::{Failure, Reason};
 use sojourn_model::feed::{ChangeFeedReaderProgress, ExpiryEventPosition};
 use sojourn_model::session::varint::{read_varint, write_varint};
 use sojourn_model::session::{Key, Partition, RetiredOrigins};
 use sojourn_proto::feed::v1 as pb;
-use sojourn_service::coordinator::CausalToken;
 
-use crate::status::{Failure, Reason};
+use crate::coordinator::CausalToken;
 
 /// Version 1 of the change feed cursor's encoding. It records which session expiry events were delivered, and
 /// a version vector of the delivered writes.

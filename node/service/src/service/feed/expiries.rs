@@ -7,7 +7,7 @@ use sojourn_model::feed::{ExpiryEventPosition, ExpiryStatus, expiry_status};
 use sojourn_model::session::{Key, Partition, SessionView};
 use sojourn_storage::engine::EngineError;
 
-use crate::handler::RequestHandler;
+use crate::service::SessionRequestService;
 
 /// The number of records that a scan for expired sessions reads from the storage engine in one batch.
 const RECORDS_PER_SCAN_BATCH: usize = 256;
@@ -56,7 +56,7 @@ impl ExpiryScanResult {
     }
 }
 
-impl RequestHandler {
+impl SessionRequestService {
     /// Returns the time up to which the change feed may report sessions as expired. It is the current time
     /// minus the maximum clock skew, so it has passed on every node's clock. Returns `None` while this node's
     /// clock cannot be trusted.

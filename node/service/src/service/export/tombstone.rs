@@ -4,7 +4,8 @@
 
 use sojourn_model::session::hlc::timestamp_from_wall_ms;
 use sojourn_model::session::{Revocation, Session, SessionState, Stamp};
-use sojourn_service::coordinator::DenialReason;
+
+use crate::coordinator::DenialReason;
 
 /// Builds the tombstone to export for a revoked or expired session. Importing the tombstone invalidates any
 /// copy of the session that was restored from an earlier export. Returns `None` if no tombstone is needed,

@@ -9,11 +9,10 @@ use sojourn_model::session::view::ResolvedContent;
 use sojourn_model::session::{Key, Partition, ReplicaId, SessionView};
 use sojourn_proto::feed::v1 as pb;
 use sojourn_proto::feed::v1::watch_event::Event;
-use sojourn_service::coordinator::LiveSession;
 
 use super::request::EventFilter;
-use crate::convert;
-use crate::handler::RequestHandler;
+use crate::coordinator::LiveSession;
+use crate::service::{SessionRequestService, protobuf};
 
 /// The stored state and the user of a session, which are loaded to fill in a change feed event about that
 /// session.
@@ -26,7 +25,7 @@ pub(super) struct SessionDataForEvent {
     pub(super) principal: Option<String>,
 }
 
-impl RequestHandler {
+impl SessionRequestService {
     /// Loads the stored state and the user (principal) of a session, to fill in a change feed event. If the
     /// session has ended, the user is read from a cached copy of its last live state.
     pub(super) async fn load_session_data_for_event(&self, key: Key) -> SessionDataForEvent {
@@ -209,7 +208,7 @@ impl RequestHandler {
         if view.has_ended() || !view.has_full_session_state() {
             return None;
         }
-        let mut session = convert::encode_session(LiveSession::from_view(view).ok()?);
+        let mut session = protobuf::encode_session(LiveSession::from_view(view).ok()?);
         // Never expose the CSRF secret in the change feed.
         if let Some(auth) = &mut session.auth {
             auth.csrf_secret = Bytes::new();
@@ -243,7 +242,7 @@ fn encode_changes(
             pb::AttributeChange {
                 name: (*name).to_owned(),
                 removed: value.is_none(),
-                value: value.filter(|_| include_values).map(convert::encode_value),
+                value: value.filter(|_| include_values).map(protobuf::encode_value),
             }
         };
     let counter = |name: sojourn_model::session::SessionFieldName| {
@@ -259,7 +258,7 @@ fn encode_changes(
         pb::SetMembersChange { name: (*name).to_owned(), added, removed }
     };
     let login = changed.login.clone().filter(|_| include_values).map(|login| {
-        let mut login = convert::encode_auth_state(login);
+        let mut login = protobuf::encode_auth_state(login);
         login.csrf_secret = Bytes::new();
         login
     });

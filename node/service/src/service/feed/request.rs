@@ -2,15 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use sojourn_base::status::{Failure, Reason};
 use sojourn_model::session::{Key, Partition};
 use sojourn_proto::feed::v1 as pb;
-use sojourn_service::coordinator::{check_namespace, check_principal};
-use sojourn_service::service::RequestPermit;
 
 use super::cursor::FeedCursor;
-use crate::handler::RequestHandler;
-
-use crate::status::{Failure, Reason};
+use crate::coordinator::{check_namespace, check_principal};
+use crate::service::{RequestPermit, SessionRequestService};
 
 /// Selects the events that a feed stream delivers, and how much detail they contain.
 pub(super) struct EventFilter {
@@ -37,37 +35,36 @@ pub(super) struct ValidatedWatchRequest {
 pub(super) async fn decode_watch_request(
     permit: &RequestPermit<'_>,
     request: pb::WatchRequest,
-    handler: &RequestHandler,
+    service: &SessionRequestService,
 ) -> Result<ValidatedWatchRequest, Failure> {
-    check_namespace(&request.namespace)?;
+    check_namespace(permit.namespace())?;
     if !request.principal.is_empty() {
         check_principal(&request.principal)?;
     }
     let target = match request.session_id.as_str() {
         "" => None,
-        id => handler.request_service.list_possible_storage_keys_for_id(permit, id).await?.first().copied(),
+        id => service.list_possible_storage_keys_for_id(permit, id).await?.first().copied(),
     };
-    let mut cursors_by_partition = requested_partitions(&request.partitions, handler)?;
+    let mut cursors_by_partition = requested_partitions(&request.partitions, service)?;
     if let Some(target) = target {
         // Watch the global partition too, because it contains the global logouts that can end this session.
-        let session_partitions = [target.partition, Partition::global(handler.coordinator.partition_count)];
+        let session_partitions = [target.partition, Partition::global(service.coordinator.partition_count)];
         cursors_by_partition = session_partitions.map(|partition| (partition, None)).into();
     }
     if let Some(remote_partition) = cursors_by_partition
         .keys()
-        .find(|partition| !handler.coordinator.router.serves_partition(**partition))
+        .find(|partition| !service.coordinator.router.serves_partition(**partition))
     {
         return Err(partition_moved_error(*remote_partition));
     }
     for pb::PartitionCursor { partition, cursor } in &request.cursors {
-        let partition = decode_partition("cursors", *partition, handler)?;
+        let partition = decode_partition("cursors", *partition, service)?;
         let decoded = FeedCursor::decode(partition, cursor)?;
         if let Some(position) = cursors_by_partition.get_mut(&partition) {
             *position = Some(decoded);
         }
     }
     let pb::WatchRequest {
-        namespace,
         principal,
         include_values: include_changed_values,
         final_state: include_final_session_state,
@@ -78,7 +75,7 @@ pub(super) async fn decode_watch_request(
     let session_key = target.map(|target| target.key);
     Ok(ValidatedWatchRequest {
         filter: EventFilter {
-            namespace,
+            namespace: permit.namespace().to_owned(),
             principal,
             session_key,
             include_changed_values,
@@ -101,24 +98,24 @@ pub(super) fn partition_moved_error(partition: Partition) -> Failure {
 
 fn requested_partitions(
     numbers: &[u32],
-    handler: &RequestHandler,
+    service: &SessionRequestService,
 ) -> Result<BTreeMap<Partition, Option<FeedCursor>>, Failure> {
     if numbers.is_empty() {
-        let all = (0..=handler.coordinator.partition_count).filter_map(|number| u16::try_from(number).ok());
+        let all = (0..=service.coordinator.partition_count).filter_map(|number| u16::try_from(number).ok());
         let local_partitions =
-            all.map(Partition).filter(|partition| handler.coordinator.router.serves_partition(*partition));
+            all.map(Partition).filter(|partition| service.coordinator.router.serves_partition(*partition));
         return Ok(local_partitions.map(|partition| (partition, None)).collect());
     }
-    let to_entry = |asked: &u32| Ok((decode_partition("partitions", *asked, handler)?, None));
+    let to_entry = |asked: &u32| Ok((decode_partition("partitions", *asked, service)?, None));
     numbers.iter().map(to_entry).collect()
 }
 
-fn decode_partition(field: &str, number: u32, handler: &RequestHandler) -> Result<Partition, Failure> {
-    let in_range = u16::try_from(number).ok().filter(|_| number <= handler.coordinator.partition_count);
+fn decode_partition(field: &str, number: u32, service: &SessionRequestService) -> Result<Partition, Failure> {
+    let in_range = u16::try_from(number).ok().filter(|_| number <= service.coordinator.partition_count);
     in_range.map(Partition).ok_or_else(|| {
         Failure::invalid_field(
             field,
-            &format!("limited to partitions 0 to {}", handler.coordinator.partition_count),
+            &format!("limited to partitions 0 to {}", service.coordinator.partition_count),
         )
     })
 }

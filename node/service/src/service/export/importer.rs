@@ -1,17 +1,14 @@
 //! Imports exported records. Each record is merged as an ordinary replicated write.
 
-use sojourn_base::status::{REVOKE_REASON_METADATA_KEY, REVOKE_REASON_NAMESPACE_LOGOUT};
+use sojourn_base::status::{Failure, REVOKE_REASON_METADATA_KEY, REVOKE_REASON_NAMESPACE_LOGOUT, Reason};
 use sojourn_model::command::Command;
 use sojourn_model::session::{Key, LiveSessionBody, Session, SessionIdSecretHash, SessionLimits};
 use sojourn_model::step::WriteFormat;
 use sojourn_proto::export::v1 as pb;
-use sojourn_service::coordinator::{
-    Deadline, DenialReason, RequestedSession, ResolvedWriteOptions, check_namespace,
-};
 
-use super::super::handler::RequestHandler;
-use super::super::status::{Failure, Reason};
 use super::tag::RecordAuthenticator;
+use crate::coordinator::{Deadline, DenialReason, RequestedSession, ResolvedWriteOptions, check_namespace};
+use crate::service::SessionRequestService;
 
 /// The maximum number of records in one import request.
 const RECORDS_PER_IMPORT_REQUEST_MAX: usize = 1_024;
@@ -23,7 +20,7 @@ struct ClusterInstanceIds {
     importing_cluster: [u8; 16],
 }
 
-impl RequestHandler {
+impl SessionRequestService {
     pub(super) async fn import_records(
         &self,
         authenticator: &RecordAuthenticator,
@@ -89,8 +86,7 @@ impl RequestHandler {
         self.require_local_partition(target.partition)?;
         let mut options = ResolvedWriteOptions::default();
         if session.birth.redis_key_generation != sojourn_model::session::RedisKeyGeneration::NONE {
-            options.session_limits =
-                Some(self.request_service.redis_key_service().prepare_key_import(deadline).await?);
+            options.session_limits = Some(self.redis_key_service().prepare_key_import(deadline).await?);
         }
         // A user's record may have been full when it was exported, and renaming its origins makes it larger.
         if u32::from(target.partition.0) == self.coordinator.partition_count {

@@ -4,17 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use sojourn_base::status::Failure;
 use sojourn_config::GatewayConfig;
 use sojourn_model::session::AuthState;
-use sojourn_model::tokens::TokenIssuer;
 use sojourn_proto::token::v1::MintRequest;
-use sojourn_service::access::{Caller, Method, Role};
-use sojourn_service::coordinator::{LogoutToken, ReadOptions, SessionOperation};
-use sojourn_service::service::RequestPermit;
 
-use super::handler::RequestHandler;
-use super::status::Failure;
-use super::token_service::{TokenServiceImpl, sid_claim};
+use super::access_tokens::{AccessTokenService, sid_claim};
+use crate::access::{Caller, Method, Role};
+use crate::coordinator::{LogoutToken, ReadOptions, SessionOperation};
+use crate::service::{RequestPermit, SessionRequestService};
 
 const GATEWAY_CHECK: Method = Method::new("GatewayCheck", Role::App);
 const BACKCHANNEL_LOGOUT: Method = Method::logout("BackchannelLogout", Role::App);
@@ -25,9 +23,8 @@ const GATEWAY_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs gateway checks and back-channel logouts through the request service.
 pub struct HttpOperations {
-    handler: Arc<RequestHandler>,
-    token_issuer: Arc<TokenIssuer>,
-    tokens: TokenServiceImpl,
+    service: Arc<SessionRequestService>,
+    tokens: AccessTokenService,
 }
 
 /// A live session that a gateway may admit.
@@ -43,14 +40,17 @@ pub struct AdmittedSession {
 }
 
 impl HttpOperations {
-    pub(super) fn new(handler: Arc<RequestHandler>, token_issuer: Arc<TokenIssuer>) -> Self {
-        Self { tokens: TokenServiceImpl::new(handler.clone(), token_issuer.clone()), token_issuer, handler }
+    /// Unstable. Creates the operations. `tokens` signs the access tokens for gateways.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(service: Arc<SessionRequestService>, tokens: AccessTokenService) -> Self {
+        Self { service, tokens }
     }
 
     /// Returns the public keys of access tokens, as a JSON Web Key Set.
     #[must_use]
     pub fn jwks_json(&self) -> String {
-        self.token_issuer.jwks_json(self.handler.coordinator.env.clock.wall_ms())
+        self.tokens.public_keys().jwks
     }
 
     /// Authorizes and rate-limits a gateway check. The check is a write, because it extends the idle timeout.
@@ -129,8 +129,8 @@ impl HttpOperations {
     ) -> Result<(), Failure> {
         let permit = RequestPermit::for_method(caller, BACKCHANNEL_LOGOUT, namespace)?;
         let apply = |deadline| {
-            self.handler.coordinator.apply_provider_logout_issued_at(namespace, token, issued_at_s, deadline)
+            self.service.coordinator.apply_provider_logout_issued_at(namespace, token, issued_at_s, deadline)
         };
-        self.handler.request_service.run_with_admission_and_audit(&permit, None, apply).await
+        self.service.run_with_admission_and_audit(&permit, None, apply).await
     }
 }

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use sojourn_base::status::{Failure, Reason};
 use sojourn_model::session::{Key, Partition, Session, SessionValidity, SessionView};
 use sojourn_proto::export::v1 as pb;
-use sojourn_service::coordinator::check_namespace;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::super::handler::RequestHandler;
-use super::super::status::{Failure, Reason};
 use super::tag::RecordAuthenticator;
 use super::tombstone::build_tombstone;
+use crate::coordinator::check_namespace;
+use crate::service::SessionRequestService;
 
 /// The target size of the records in one export message, in bytes. The last record that is added may take the
 /// total above it.
@@ -26,7 +26,7 @@ const RECORDS_PER_SCAN_BATCH: usize = 64;
 /// Exports one namespace's records from one partition. Records are read only when the client is ready for the
 /// next chunk.
 pub(super) struct PartitionExporter {
-    handler: Arc<RequestHandler>,
+    service: Arc<SessionRequestService>,
     record_authenticator: Arc<RecordAuthenticator>,
     cluster_instance_id: [u8; 16],
     namespace: String,
@@ -39,10 +39,10 @@ pub(super) struct PartitionExporter {
 
 /// Converts a partition number from a request to a `Partition`, and fails if it is out of range. The global
 /// partition, which stores principals and policies, is accepted too.
-pub(super) fn decode_partition(handler: &RequestHandler, number: u32) -> Result<Partition, Failure> {
-    let partition = u16::try_from(number).ok().filter(|_| number <= handler.coordinator.partition_count);
+pub(super) fn decode_partition(service: &SessionRequestService, number: u32) -> Result<Partition, Failure> {
+    let partition = u16::try_from(number).ok().filter(|_| number <= service.coordinator.partition_count);
     let allowed =
-        || Failure::invalid_field("partition", &format!("0 to {}", handler.coordinator.partition_count));
+        || Failure::invalid_field("partition", &format!("0 to {}", service.coordinator.partition_count));
     partition.map(Partition).ok_or_else(allowed)
 }
 
@@ -58,19 +58,19 @@ pub(super) fn decode_resume_key(key: &[u8]) -> Result<Option<Key>, Failure> {
 
 impl PartitionExporter {
     pub(super) fn new(
-        handler: Arc<RequestHandler>,
+        service: Arc<SessionRequestService>,
         record_authenticator: Arc<RecordAuthenticator>,
         cluster_instance_id: [u8; 16],
         request: pb::ExportRequest,
         permit: OwnedSemaphorePermit,
     ) -> Result<Self, Failure> {
         check_namespace(&request.namespace)?;
-        let partition = decode_partition(&handler, request.partition)?;
+        let partition = decode_partition(&service, request.partition)?;
         let resume_after_key = decode_resume_key(&request.after_key)?;
         let namespace = request.namespace;
         let includes_tombstones = request.include_tombstones;
         Ok(Self {
-            handler,
+            service,
             record_authenticator,
             cluster_instance_id,
             namespace,
@@ -99,11 +99,11 @@ impl PartitionExporter {
         {
             // Do not export data that this node would not serve to a read. Check before every batch, because
             // an export can run for a long time.
-            self.handler.coordinator.check_ready()?;
-            self.handler.coordinator.require_caught_up().await?;
-            self.handler.require_local_partition(self.partition)?;
+            self.service.coordinator.check_ready()?;
+            self.service.coordinator.require_caught_up().await?;
+            self.service.require_local_partition(self.partition)?;
             let records = self
-                .handler
+                .service
                 .coordinator
                 .engine
                 .scan(self.partition, self.resume_after_key, RECORDS_PER_SCAN_BATCH)
@@ -122,7 +122,7 @@ impl PartitionExporter {
             }
         }
         chunk.last = self.is_finished;
-        self.handler.coordinator.counters.add_exported_records(chunk.records.len() as u64);
+        self.service.coordinator.counters.add_exported_records(chunk.records.len() as u64);
         Ok(Some(chunk))
     }
 
@@ -134,20 +134,20 @@ impl PartitionExporter {
         key: Key,
         state: &Bytes,
     ) -> Result<(), Failure> {
-        let view = SessionView::open(state, &self.handler.coordinator.decode_limits)?;
+        let view = SessionView::open(state, &self.service.coordinator.decode_limits)?;
         if view.namespace() != self.namespace {
             return Ok(());
         }
-        let now_ms = self.handler.coordinator.engine.trusted_wall_ms()?;
+        let now_ms = self.service.coordinator.engine.trusted_wall_ms()?;
         if view.liveness(now_ms) == SessionValidity::Partial {
             chunk.incomplete += 1;
             return Ok(());
         }
-        let denial = self.handler.coordinator.find_denial_reason(key, state, now_ms).await?;
+        let denial = self.service.coordinator.find_denial_reason(key, state, now_ms).await?;
         let state = match &denial {
             None => Some(state.clone()),
             Some(denial) if self.includes_tombstones => {
-                let session = Session::decode(state, &self.handler.coordinator.decode_limits)?;
+                let session = Session::decode(state, &self.service.coordinator.decode_limits)?;
                 build_tombstone(session, denial, now_ms).map(|tombstone| tombstone.encode())
             }
             Some(_) => None,
@@ -165,9 +165,9 @@ impl PartitionExporter {
     }
 }
 
-impl RequestHandler {
+impl SessionRequestService {
     /// Fails with `PARTITION_MOVED` unless this node is a replica of `partition`.
-    pub(crate) fn require_local_partition(&self, partition: Partition) -> Result<(), Failure> {
+    pub(super) fn require_local_partition(&self, partition: Partition) -> Result<(), Failure> {
         if self.coordinator.router.serves_partition(partition) {
             return Ok(());
         }

@@ -5,18 +5,21 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use sojourn_base::security::{PasswordStore, PeerIdentity};
-use sojourn_model::tokens::{Claims, TokenIssuer};
-use sojourn_proto::directory::v1::EndSessionRequest;
-use sojourn_proto::session::v1::RevokeRequest;
+use sojourn_base::status::{Failure, Reason};
+use sojourn_model::tokens::Claims;
 use sojourn_proto::token::v1::IntrospectRequest;
-use sojourn_service::access::{Caller, LoginThrottleKey, Role};
-use sojourn_service::coordinator::{ReadOptions, RevokeSessionRequest, SessionOperation};
-use sojourn_service::service::{RequestPermit, RequestWaitReason, SessionRequest, is_well_formed_session_id};
 
-use super::access::RequiresGrant;
-use super::handler::RequestHandler;
-use super::status::{Failure, Reason};
-use super::token_service::{TokenServiceImpl, token_subject};
+use super::access_tokens::{AccessTokenService, token_subject};
+use crate::access::{AccessControl, Caller, LoginThrottleKey, Method, Role};
+use crate::coordinator::{ReadOptions, RevokeSessionRequest, SessionOperation};
+use crate::service::{
+    RequestPermit, RequestWaitReason, SessionRequest, SessionRequestService, is_well_formed_session_id,
+};
+
+// Each request is authorized and audited as the gRPC method that has the same effect.
+const INTROSPECT: Method = Method::grpc("/sojourn.token.v1.TokenService/Introspect");
+const REVOKE_BY_ID: Method = Method::grpc("/sojourn.session.v1.SessionService/Revoke");
+const REVOKE_BY_CLAIMS: Method = Method::grpc("/sojourn.directory.v1.DirectoryService/EndSession");
 
 /// The reason that is recorded when a session is revoked through `/revoke`.
 const TOKEN_REVOCATION_REASON: &str = "token_revoked";
@@ -35,8 +38,9 @@ pub struct ClientCredentials {
 /// Introspects and revokes tokens for HTTP clients, which authenticate with a password.
 #[derive(Clone)]
 pub struct TokenEndpoints {
-    handler: Arc<RequestHandler>,
-    token_issuer: Arc<TokenIssuer>,
+    service: Arc<SessionRequestService>,
+    tokens: AccessTokenService,
+    access_control: Arc<AccessControl>,
     /// The clients' passwords, by client name.
     client_passwords: Arc<PasswordStore>,
 }
@@ -68,12 +72,16 @@ impl From<Failure> for TokenEndpointError {
 }
 
 impl TokenEndpoints {
-    pub(super) fn new(
-        handler: Arc<RequestHandler>,
-        token_issuer: Arc<TokenIssuer>,
+    /// Unstable. Creates the endpoints for the clients in `client_passwords`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(
+        service: Arc<SessionRequestService>,
+        tokens: AccessTokenService,
+        access_control: Arc<AccessControl>,
         client_passwords: Arc<PasswordStore>,
     ) -> Self {
-        Self { handler, token_issuer, client_passwords }
+        Self { service, tokens, access_control, client_passwords }
     }
 
     /// Returns a token's claims as an RFC 7662 response. If the token is invalid or the client has no grant
@@ -84,19 +92,21 @@ impl TokenEndpoints {
     pub async fn introspect(&self, caller: &Caller, token: &str) -> Result<Value, TokenEndpointError> {
         let inactive = || json!({ "active": false });
         // An invalid token still counts against the client's rate limit.
-        let Some(claims) = self.verify_access_token(token) else {
+        let Some(claims) = self.tokens.verify(token) else {
             return Ok(caller.check_rate_limit().map(|()| inactive())?);
         };
         // A token that is bound to a key has the type `DPoP` (RFC 9449, section 6.2). A token that is bound
         // to a certificate remains a bearer token (RFC 8705).
         let token_type = if claims.cnf.contains_key("jkt") { "DPoP" } else { "Bearer" };
-        let request = IntrospectRequest { namespace: claims.namespace, access_token: token.to_owned() };
-        let permit = match request.authorize(caller).map_err(TokenEndpointError::from) {
+        let request =
+            IntrospectRequest { namespace: claims.namespace.clone(), access_token: token.to_owned() };
+        let permit = match RequestPermit::for_method(caller, INTROSPECT, &claims.namespace)
+            .map_err(TokenEndpointError::from)
+        {
             Err(TokenEndpointError::NotGranted) => return Ok(inactive()),
             permit => permit?,
         };
-        let token_service = TokenServiceImpl::new(self.handler.clone(), self.token_issuer.clone());
-        let response = token_service.introspect(&permit, request, None).await?;
+        let response = self.tokens.introspect(&permit, request, None).await?;
         let Ok(Value::Object(mut claims)) = serde_json::from_str(&response.claims) else {
             return Ok(inactive());
         };
@@ -118,10 +128,11 @@ impl TokenEndpoints {
         token: &str,
         namespace: Option<&str>,
     ) -> Result<(), TokenEndpointError> {
-        let result = match (self.verify_access_token(token), namespace) {
+        let result = match (self.tokens.verify(token), namespace) {
             (Some(claims), _) => self.revoke_session_by_claims(caller, claims).await,
             (None, Some(namespace)) => {
-                self.revoke_session_by_id(&acquire_revoke_permit(caller, namespace)?, token).await
+                self.revoke_session_by_id(&RequestPermit::for_method(caller, REVOKE_BY_ID, namespace)?, token)
+                    .await
             }
             (None, None) if is_well_formed_session_id(token) => {
                 return self.find_and_revoke_session(caller, token).await;
@@ -141,7 +152,7 @@ impl TokenEndpoints {
     async fn find_and_revoke_session(&self, caller: &Caller, id: &str) -> Result<(), TokenEndpointError> {
         let (mut namespaces, is_complete) = caller.granted_namespaces(Role::App);
         if !is_complete {
-            let in_use = self.handler.coordinator.engine.namespaces();
+            let in_use = self.service.coordinator.engine.namespaces();
             namespaces.extend(in_use.into_iter().filter(|namespace| caller.has_role(Role::App, namespace)));
         }
         // This is the result if the session is not found. It is a success only if the search covers every
@@ -152,13 +163,10 @@ impl TokenEndpoints {
             _ => Err(TokenEndpointError::NamespaceRequired),
         };
         for namespace in namespaces.iter().take(NAMESPACES_SEARCHED_FOR_TOKEN_MAX) {
-            let permit = acquire_revoke_permit(caller, namespace)?;
+            let permit = RequestPermit::for_method(caller, REVOKE_BY_ID, namespace)?;
             let read = SessionRequest::new(id.to_owned(), SessionOperation::Read(ReadOptions::default()));
-            let Err(failure) = self
-                .handler
-                .request_service
-                .resume_request(&permit, read, RequestWaitReason::NeedsAsyncHandling, None)
-                .await
+            let Err(failure) =
+                self.service.resume_request(&permit, read, RequestWaitReason::NeedsAsyncHandling, None).await
             else {
                 return Ok(self.revoke_session_by_id(&permit, id).await?);
             };
@@ -172,16 +180,15 @@ impl TokenEndpoints {
     }
 
     async fn revoke_session_by_claims(&self, caller: &Caller, claims: Claims) -> Result<(), Failure> {
-        let permit = EndSessionRequest { namespace: claims.namespace.clone(), ..Default::default() }
-            .authorize(caller)?;
+        let permit = RequestPermit::for_method(caller, REVOKE_BY_CLAIMS, &claims.namespace)?;
         let revoke = |deadline| {
-            self.handler.coordinator.revoke_token_session(
+            self.service.coordinator.revoke_token_session(
                 token_subject(&claims),
                 TOKEN_REVOCATION_REASON,
                 deadline,
             )
         };
-        self.handler.request_service.run_with_admission_and_audit(&permit, None, revoke).await
+        self.service.run_with_admission_and_audit(&permit, None, revoke).await
     }
 
     async fn revoke_session_by_id(&self, permit: &RequestPermit<'_>, id: &str) -> Result<(), Failure> {
@@ -193,8 +200,7 @@ impl TokenEndpoints {
             ..RevokeSessionRequest::default()
         };
         let request = SessionRequest::new(id.to_owned(), SessionOperation::Revoke(revoke));
-        self.handler
-            .request_service
+        self.service
             .resume_request(permit, request, RequestWaitReason::NeedsAsyncHandling, None)
             .await
             .map(drop)
@@ -205,13 +211,8 @@ impl TokenEndpoints {
         let client = caller.name().unwrap_or_default();
         // `/metrics` is not a gRPC method, so it requires the `operate` role like any unknown path.
         Ok(self
-            .handler
             .access_control
             .check_method_access(&PeerIdentity::Client { name: client.to_owned() }, "/metrics")?)
-    }
-
-    fn verify_access_token(&self, token: &str) -> Option<Claims> {
-        self.token_issuer.verify(token, self.handler.coordinator.env.clock.wall_ms())
     }
 
     /// Authenticates the HTTP client at the address `from` by name and password. `candidates` lists each
@@ -235,12 +236,8 @@ impl TokenEndpoints {
         let is_correct = |credentials: &&ClientCredentials| {
             self.client_passwords.verify(&credentials.client_name, credentials.password.as_bytes()).is_some()
         };
-        let access = &self.handler.access_control;
+        let access = &self.access_control;
         let login = access.run_password_check(source, || candidates.iter().find(is_correct)).await;
         login.map(|login| access.caller_for_client(&login.client_name)).ok_or(TokenEndpointError::Stranger)
     }
-}
-
-fn acquire_revoke_permit(caller: &Caller, namespace: &str) -> Result<RequestPermit<'static>, Failure> {
-    RevokeRequest { namespace: namespace.to_owned(), ..Default::default() }.authorize(caller)
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::FutureExt;
 use prost::Message;
+use sojourn_base::status::{Failure, Reason};
 use sojourn_membership::MembershipWatch;
 use sojourn_model::directory::{EndedSessions, sessions_ended_by_write};
 use sojourn_model::feed::{
@@ -25,8 +26,7 @@ use tokio::time::Interval;
 
 use super::cursor::FeedCursor;
 use super::request::{EventFilter, ValidatedWatchRequest, partition_moved_error};
-use crate::handler::RequestHandler;
-use crate::status::Failure;
+use crate::service::SessionRequestService;
 
 /// The maximum number of entries that are read in one batch from the newest, in-memory part of the
 /// replication log.
@@ -70,7 +70,7 @@ enum WatcherWorkItem {
 
 /// The state of one change feed stream.
 pub(super) struct FeedWatcher {
-    handler: Arc<RequestHandler>,
+    service: Arc<SessionRequestService>,
     filter: EventFilter,
     partition_states: BTreeMap<Partition, PartitionFeedState>,
     log_tail_position: LogPosition,
@@ -91,17 +91,17 @@ pub(super) struct FeedWatcher {
 
 impl FeedWatcher {
     pub(super) fn new(
-        handler: Arc<RequestHandler>,
+        service: Arc<SessionRequestService>,
         watch: ValidatedWatchRequest,
         permit: OwnedSemaphorePermit,
     ) -> Self {
-        let engine = &handler.coordinator.engine;
+        let engine = &service.coordinator.engine;
         // Read the log position before the version vectors. Every concurrent write is then either covered by
         // a vector or located after this position.
         let log_tail_position = engine.log_end();
         let known_changes_outside_log_count = engine.unlogged_version_vector_change_count();
-        let now = handler.latest_reportable_session_expiry().unwrap_or_else(|| {
-            ExpiryEventPosition::end_of_millisecond(handler.coordinator.env.clock.wall_ms())
+        let now = service.latest_reportable_session_expiry().unwrap_or_else(|| {
+            ExpiryEventPosition::end_of_millisecond(service.coordinator.env.clock.wall_ms())
         });
         let initial_state = |partition, cursor: Option<FeedCursor>| {
             let needs_catch_up_from_log = cursor.is_some();
@@ -132,9 +132,9 @@ impl FeedWatcher {
             ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             ticks
         };
-        let expiry_scan_timer = new_timer(handler.coordinator.config.feed_expiry_interval_ms);
-        let cursor_send_timer = new_timer(handler.coordinator.config.feed_cursor_interval_ms);
-        let membership = handler.coordinator.router.membership_watch();
+        let expiry_scan_timer = new_timer(service.coordinator.config.feed_expiry_interval_ms);
+        let cursor_send_timer = new_timer(service.coordinator.config.feed_cursor_interval_ms);
+        let membership = service.coordinator.router.membership_watch();
         Self {
             filter: watch.filter,
             partition_states,
@@ -149,7 +149,7 @@ impl FeedWatcher {
             expiry_scan_timer,
             cursor_send_timer,
             _stream_limit_permit: permit,
-            handler,
+            service,
         }
     }
 
@@ -164,7 +164,7 @@ impl FeedWatcher {
             self.check_partitions_still_served()?;
             while let Some(item) = self.work_queue.pop_front() {
                 self.process_work_item(item).await?;
-                if self.pending_events_size_bytes >= self.handler.coordinator.config.feed_message_bytes {
+                if self.pending_events_size_bytes >= self.service.coordinator.config.feed_message_bytes {
                     return Ok(self.build_message_from_pending_events());
                 }
             }
@@ -188,7 +188,7 @@ impl FeedWatcher {
         let moved_partition = self
             .partition_states
             .keys()
-            .find(|partition| !self.handler.coordinator.router.serves_partition(**partition));
+            .find(|partition| !self.service.coordinator.router.serves_partition(**partition));
         moved_partition.map_or(Ok(()), |partition| Err(partition_moved_error(*partition)))
     }
 
@@ -219,7 +219,7 @@ impl FeedWatcher {
             return true;
         }
         match self
-            .handler
+            .service
             .coordinator
             .engine
             .entries_after_position(self.log_tail_position, LOG_TAIL_ENTRIES_PER_BATCH_MAX)
@@ -233,7 +233,7 @@ impl FeedWatcher {
         }
         // A version vector can advance without a log entry, for example through a transfer. The tail does not
         // show that, so check every partition.
-        let jumps = self.handler.coordinator.engine.unlogged_version_vector_change_count();
+        let jumps = self.service.coordinator.engine.unlogged_version_vector_change_count();
         if std::mem::replace(&mut self.known_changes_outside_log_count, jumps) != jumps {
             self.partition_states.values_mut().for_each(|state| state.needs_catch_up_from_log = true);
         }
@@ -245,7 +245,7 @@ impl FeedWatcher {
     /// position to the end of the log, and marks every partition for catch-up, which later finds and delivers
     /// the skipped entries.
     fn mark_all_partitions_for_catch_up(&mut self) {
-        self.log_tail_position = self.handler.coordinator.engine.log_end();
+        self.log_tail_position = self.service.coordinator.engine.log_end();
         self.partition_states.values_mut().for_each(|state| {
             (state.needs_catch_up_from_log, state.may_have_skipped_log_entries) = (true, true)
         });
@@ -255,7 +255,7 @@ impl FeedWatcher {
     /// If the log no longer contains some of them, emits a `Missed` event to warn the client of the gap.
     async fn catch_up_partition(&mut self, partition: Partition) {
         let Some(state) = self.partition_states.get_mut(&partition) else { return };
-        let engine = &self.handler.coordinator.engine;
+        let engine = &self.service.coordinator.engine;
         let batch = engine
             .log_entries_after_version_vector(
                 partition,
@@ -291,7 +291,7 @@ impl FeedWatcher {
     async fn process_work_item(&mut self, item: WatcherWorkItem) -> Result<(), Failure> {
         match item {
             WatcherWorkItem::NewLogEntry(entry) => {
-                let partition = self.handler.coordinator.engine.partition_for_key(&entry.key);
+                let partition = self.service.coordinator.engine.partition_for_key(&entry.key);
                 let Some(state) = self.partition_states.get_mut(&partition) else { return Ok(()) };
                 match state.delivered_writes.decide_delivery(entry.dot()) {
                     DeliveryDecision::Next => {
@@ -329,7 +329,7 @@ impl FeedWatcher {
 
     async fn emit_events_for_log_entry(&mut self, partition: Partition, entry: &LogEntry) {
         // This is not expected to fail, because every fragment was decoded when it was appended to the log.
-        let Ok(fragment) = Session::decode(&entry.fragment, &self.handler.coordinator.decode_limits) else {
+        let Ok(fragment) = Session::decode(&entry.fragment, &self.service.coordinator.decode_limits) else {
             return;
         };
         let is_in_namespace = *fragment.birth.namespace == *self.filter.namespace;
@@ -344,7 +344,7 @@ impl FeedWatcher {
             && self.filter.include_user_changes
             && let Some(generation) = new_user_generation(&fragment, entry.dot())
         {
-            self.push_event(self.handler.build_user_change_event(
+            self.push_event(self.service.build_user_change_event(
                 &self.filter,
                 partition,
                 (entry.key, entry.origin.replica),
@@ -363,11 +363,11 @@ impl FeedWatcher {
         if write.is_none() && !may_expire_earlier {
             return;
         }
-        let context = self.handler.load_session_data_for_event(entry.key).await;
+        let context = self.service.load_session_data_for_event(entry.key).await;
         if let Some(write) = write {
             let key_and_origin = (entry.key, entry.origin.replica);
             let event =
-                self.handler.build_write_event(&self.filter, partition, key_and_origin, write, &context);
+                self.service.build_write_event(&self.filter, partition, key_and_origin, write, &context);
             self.push_event(event);
         }
         let Some(state) = context.current_session_state.filter(|_| may_expire_earlier) else { return };
@@ -376,13 +376,13 @@ impl FeedWatcher {
 
     /// Returns whether `partition` is the global partition, which stores principals and policies.
     fn is_policy_and_principal_partition(&self, partition: Partition) -> bool {
-        partition == Partition::global(self.handler.coordinator.partition_count)
+        partition == Partition::global(self.service.coordinator.partition_count)
     }
 
     async fn emit_logout_events(&mut self, partition: Partition, origin: ReplicaId, logouts: &EndedSessions) {
         let key = self.filter.session_key;
         let watched_session_principal = match key {
-            Some(key) => self.handler.load_session_data_for_event(key).await.principal,
+            Some(key) => self.service.load_session_data_for_event(key).await.principal,
             None => None,
         };
         // An empty principal means a namespace logout, which applies to every session.
@@ -390,7 +390,7 @@ impl FeedWatcher {
             || (self.filter.principal.is_empty() || *self.filter.principal == *logouts.principal)
                 && watched_session_principal.is_none_or(|principal| *principal == *logouts.principal);
         if is_wanted {
-            let events = self.handler.build_logout_events(&self.filter, partition, origin, logouts);
+            let events = self.service.build_logout_events(&self.filter, partition, origin, logouts);
             events.into_iter().for_each(|event| self.push_event(Some(event)));
         }
     }
@@ -400,7 +400,7 @@ impl FeedWatcher {
     /// the session's expiry time, emits the event immediately.
     async fn schedule_expiry_event(&mut self, partition: Partition, key: Key, state: &Bytes) {
         let Some(partition_state) = self.partition_states.get_mut(&partition) else { return };
-        let Ok(view) = SessionView::open(state, &self.handler.coordinator.decode_limits) else { return };
+        let Ok(view) = SessionView::open(state, &self.service.coordinator.decode_limits) else { return };
         match expiry_status(
             key,
             &view,
@@ -416,12 +416,12 @@ impl FeedWatcher {
     }
 
     async fn emit_expiry_event(&mut self, partition: Partition, expiry: ExpiryEventPosition) {
-        let context = self.handler.load_session_data_for_event(expiry.key).await;
+        let context = self.service.load_session_data_for_event(expiry.key).await;
         if !self.is_session_still_expired(partition, expiry, context.current_session_state.as_ref()) {
             return;
         }
         let event =
-            self.handler.build_expiry_event(&self.filter, partition, (expiry.key, expiry.ms), &context);
+            self.service.build_expiry_event(&self.filter, partition, (expiry.key, expiry.ms), &context);
         self.push_event(event);
     }
 
@@ -434,7 +434,7 @@ impl FeedWatcher {
         state: Option<&Bytes>,
     ) -> bool {
         let view =
-            state.and_then(|state| SessionView::open(state, &self.handler.coordinator.decode_limits).ok());
+            state.and_then(|state| SessionView::open(state, &self.service.coordinator.decode_limits).ok());
         // A record is removed only after its session has permanently ended.
         let Some(view) = view else { return true };
         match expiry_status(expiry.key, &view, POSITION_BEFORE_ALL_EXPIRY_EVENTS, expiry) {
@@ -467,14 +467,14 @@ impl FeedWatcher {
     /// reported to the change feed's client.
     async fn queue_expired_sessions(&mut self) -> Result<(), Failure> {
         let Some(until) =
-            self.handler.latest_reportable_session_expiry().filter(|_| !self.filter.revocations_only)
+            self.service.latest_reportable_session_expiry().filter(|_| !self.filter.revocations_only)
         else {
             return Ok(());
         };
         // Sessions that expired before this point may have been removed and forgotten. A stream that is
         // further behind receives a `Missed` event.
         let forgotten_until = ExpiryEventPosition::end_of_millisecond(
-            self.handler.coordinator.engine.expirations_known_since_ms(),
+            self.service.coordinator.engine.expirations_known_since_ms(),
         );
         let session_partitions: Vec<_> = self
             .partition_states
@@ -498,7 +498,7 @@ impl FeedWatcher {
             }
             let EventFilter { namespace, session_key, .. } = &self.filter;
             let scan = self
-                .handler
+                .service
                 .scan_for_expiries(partition, namespace, *session_key, reported_until, until)
                 .await?;
             if let Some(state) = self.partition_states.get_mut(&partition) {
@@ -532,7 +532,7 @@ impl FeedWatcher {
     /// Waits until the replication log grows, the cluster membership changes, or it is time to scan for
     /// expired sessions or to send cursors.
     async fn wait_for_work(&mut self) -> Result<(), Failure> {
-        let engine = Arc::clone(&self.handler.coordinator.engine);
+        let engine = Arc::clone(&self.service.coordinator.engine);
         tokio::select! {
             () = engine.wait_for_log_change(self.log_tail_position, self.known_changes_outside_log_count) => {}
             _ = self.expiry_scan_timer.tick() => self.queue_expired_sessions().await?,
@@ -542,7 +542,7 @@ impl FeedWatcher {
                 // `check_partitions_still_served` handles it.
                 self.membership.mark_changed();
                 if changed.is_err() {
-                    return Err(Failure::new(crate::status::Reason::NotReady, "this node is shutting down"));
+                    return Err(Failure::new(Reason::NotReady, "this node is shutting down"));
                 }
             }
         }

@@ -1,0 +1,37 @@
+//! Implements `sojourn.feed.v1.FeedService`.
+
+use std::sync::Arc;
+
+use futures::stream::{BoxStream, StreamExt, TryStreamExt};
+use sojourn_proto::feed::v1 as pb;
+use sojourn_proto::feed::v1::feed_service_server::FeedService;
+use sojourn_service::service::ChangeFeedService;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status};
+
+use super::handler::RequestHandler;
+use super::keep_alive::with_keepalive_messages;
+use super::stall_timeout::with_stall_timeout;
+use super::status::Failure;
+
+pub(super) struct FeedServiceImpl {
+    pub(super) handler: Arc<RequestHandler>,
+    pub(super) feed: Arc<ChangeFeedService>,
+    /// Ends the open streams when it is canceled.
+    pub(super) shutdown_token: CancellationToken,
+}
+
+#[tonic::async_trait]
+impl FeedService for FeedServiceImpl {
+    type WatchStream = BoxStream<'static, Result<pb::WatchEvents, Status>>;
+
+    async fn watch(&self, request: Request<pb::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        let permit = self.handler.authorize(request.extensions(), request.get_ref())?;
+        let messages = self.feed.watch(permit, request.into_inner()).await.map_err(Failure::into_status)?;
+        let messages = messages.map_err(Failure::into_status);
+        let until_stopped = with_keepalive_messages(messages, || Ok(pb::WatchEvents::default()))
+            .take_until(self.shutdown_token.clone().cancelled_owned());
+        let spawn = &*self.handler.coordinator.env.spawn;
+        Ok(Response::new(Box::pin(with_stall_timeout(until_stopped, spawn))))
+    }
+}

@@ -1,0 +1,160 @@
+//! Exports and imports a namespace's records.
+
+mod exporter;
+mod importer;
+mod tag;
+mod tombstone;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::{self, BoxStream, StreamExt};
+use sojourn_base::status::{Failure, Reason};
+use sojourn_proto::export::v1 as pb;
+use tokio::sync::Semaphore;
+
+use self::exporter::PartitionExporter;
+use self::tag::RecordAuthenticator;
+use super::permit::end_stream_when_grant_removed;
+use super::{RequestPermit, SessionRequestService};
+use crate::access::Role;
+use crate::coordinator::Deadline;
+
+/// The maximum number of concurrent exports and imports on a node. The limit is low because they are rare and
+/// each one buffers records in memory.
+const CONCURRENT_EXPORTS_AND_IMPORTS_MAX: usize = 8;
+
+/// Unstable. Exports and imports records, and limits how many of those requests run concurrently.
+#[doc(hidden)]
+pub struct RecordExportService {
+    service: Arc<SessionRequestService>,
+    record_authenticator: Arc<RecordAuthenticator>,
+    concurrency_limiter: Arc<Semaphore>,
+}
+
+impl RecordExportService {
+    /// Creates the service. `key_secret` is derived from the cluster key, and authenticates the records.
+    #[must_use]
+    pub fn new(service: Arc<SessionRequestService>, key_secret: &[u8; 32]) -> Self {
+        Self {
+            service,
+            record_authenticator: Arc::new(RecordAuthenticator::new(key_secret)),
+            concurrency_limiter: Arc::new(Semaphore::new(CONCURRENT_EXPORTS_AND_IMPORTS_MAX)),
+        }
+    }
+
+    /// Streams one partition's records of the permit's namespace, for as long as the client keeps its grant.
+    ///
+    /// # Errors
+    /// The client lacks the `export` role, the request is invalid, or this node cannot serve another export.
+    pub async fn export(
+        &self,
+        permit: RequestPermit<'static>,
+        mut request: pb::ExportRequest,
+    ) -> Result<BoxStream<'static, Result<pb::ExportChunk, Failure>>, Failure> {
+        permit.require_role(Role::Export)?;
+        permit.namespace().clone_into(&mut request.namespace);
+        let exporter = self
+            .service
+            .open_response_stream_with_audit(&permit, async { self.start_export(request) })
+            .await?;
+        let chunks = stream::try_unfold(exporter, |mut exporter| async move {
+            Ok(exporter.next_chunk().await?.map(|chunk| (chunk, exporter)))
+        });
+        Ok(end_stream_when_grant_removed(chunks, permit).boxed())
+    }
+
+    /// Counts one partition's records in each namespace for which the client has a grant.
+    ///
+    /// # Errors
+    /// The request is invalid, or this node cannot scan the partition.
+    pub async fn list_namespaces(
+        &self,
+        permit: &RequestPermit<'_>,
+        request: pb::ListNamespacesRequest,
+    ) -> Result<pb::ListNamespacesResponse, Failure> {
+        let count = self.count_records_by_namespace(request);
+        let mut listed = self.service.open_response_stream_with_audit(permit, count).await?;
+        listed.live_records.retain(|namespace, _| permit.caller().can_see_namespace(namespace));
+        listed.ended_records.retain(|namespace, _| permit.caller().can_see_namespace(namespace));
+        Ok(listed)
+    }
+
+    /// Merges exported records into the permit's namespace.
+    ///
+    /// # Errors
+    /// The client lacks the `admin` role, the request is invalid, or a write failed.
+    pub async fn import(
+        &self,
+        permit: &RequestPermit<'_>,
+        mut request: pb::ImportRequest,
+        timeout: Option<Duration>,
+    ) -> Result<pb::ImportResponse, Failure> {
+        permit.require_role(Role::Admin)?;
+        permit.namespace().clone_into(&mut request.namespace);
+        self.service
+            .run_with_admission_and_audit(permit, timeout, |deadline| self.run_import(request, deadline))
+            .await
+    }
+
+    fn local_cluster_instance_id(&self) -> Result<[u8; 16], Failure> {
+        let unknown = || {
+            Failure::new(
+                Reason::NotReady,
+                "this node has not yet learned which node bootstrapped the cluster",
+            )
+        };
+        tag::cluster_instance_id(&self.service.coordinator.router.membership()).ok_or_else(unknown)
+    }
+
+    fn acquire_concurrency_permit(&self) -> Result<tokio::sync::OwnedSemaphorePermit, Failure> {
+        self.concurrency_limiter.clone().try_acquire_owned().map_err(|_| {
+            Failure::new(
+                Reason::Overloaded,
+                "this node has reached its limit of 8 concurrent exports and imports",
+            )
+        })
+    }
+
+    fn start_export(&self, request: pb::ExportRequest) -> Result<PartitionExporter, Failure> {
+        let slot = self.acquire_concurrency_permit()?;
+        PartitionExporter::new(
+            self.service.clone(),
+            self.record_authenticator.clone(),
+            self.local_cluster_instance_id()?,
+            request,
+            slot,
+        )
+    }
+
+    async fn count_records_by_namespace(
+        &self,
+        request: pb::ListNamespacesRequest,
+    ) -> Result<pb::ListNamespacesResponse, Failure> {
+        let _slot = self.acquire_concurrency_permit()?;
+        let partition = exporter::decode_partition(&self.service, request.partition)?;
+        self.service.require_local_partition(partition)?;
+        let counts =
+            self.service.count_records(partition, exporter::decode_resume_key(&request.after_key)?).await?;
+        Ok(pb::ListNamespacesResponse {
+            live_records: counts.live_count_by_namespace.into_iter().collect(),
+            ended_records: counts.expired_or_revoked_by_namespace.into_iter().collect(),
+            rest_after_key: counts
+                .resume_after_key
+                .map(|key| Bytes::copy_from_slice(&key.0))
+                .unwrap_or_default(),
+        })
+    }
+
+    async fn run_import(
+        &self,
+        request: pb::ImportRequest,
+        deadline: Deadline,
+    ) -> Result<pb::ImportResponse, Failure> {
+        let _slot = self.acquire_concurrency_permit()?;
+        self.service
+            .import_records(&self.record_authenticator, self.local_cluster_instance_id()?, request, deadline)
+            .await
+    }
+}

@@ -1,0 +1,11 @@
+//! Unstable. Access tokens, and the HTTP operations that issue or accept tokens.
+//!
+//! `sojourn_grpc` re-exports the released types, which are stable at that path.
+
+mod access_tokens;
+mod endpoints;
+mod http_operations;
+
+pub use access_tokens::AccessTokenService;
+pub use endpoints::{ClientCredentials, TokenEndpointError, TokenEndpoints};
+pub use http_operations::{AdmittedSession, HttpOperations};
