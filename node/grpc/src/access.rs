@@ -25,7 +25,10 @@ impl RequestHandler {
         extensions: &Extensions,
         message: &impl RequiresGrant,
     ) -> Result<RequestPermit<'static>, Status> {
-        message.authorize(&self.identify_caller(extensions)?).map_err(Failure::into_status)
+        message
+            .authorize(&self.identify_caller(extensions)?)
+            .inspect_err(|failure| self.request_service.count_rejection(failure))
+            .map_err(Failure::into_status)
     }
 }
 

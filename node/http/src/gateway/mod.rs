@@ -11,7 +11,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::json;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_config::GatewayConfig;
-use sojourn_grpc::{AdmittedSession, HttpOperations};
+use sojourn_grpc::AdmittedSession;
 use sojourn_service::service::is_well_formed_session_id;
 
 use self::cookie::SessionCookie;
@@ -47,7 +47,7 @@ impl HttpServer {
         headers: &HeaderMap,
     ) -> Result<AdmittedSession, Failure> {
         let client = self.authenticate(connection, headers.get(API_KEY_HEADER).map(HeaderValue::as_bytes))?;
-        let permit = HttpOperations::authorize_gateway_check(&client.caller, gateway)?;
+        let permit = self.operations.acquire_gateway_permit(&client.caller, gateway)?;
         let cookie = SessionCookie::find(headers, &gateway.cookie, gateway.cookie_format);
         let SessionCookie { session_id, causal_token } = cookie
             .filter(|cookie| is_well_formed_session_id(&cookie.session_id))

@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use sojourn_replication::PubSubBroadcast;
-use sojourn_service::access::Role;
-use sojourn_service::service::RequestPermit;
+use sojourn_service::access::{Method, Role};
 
 use super::Command;
 use super::arguments::{count_to_reply, escape_for_error_message, uppercase_keyword, wrong_arity_error};
@@ -78,10 +77,8 @@ impl ClientContext {
             .namespace_by_database
             .iter()
             .find(|namespace| self.caller.has_role(Role::App, namespace));
-        RequestPermit::acquire(
-            &self.caller,
-            command.name_for_audit_log(),
-            Role::App,
+        self.acquire_permit_for(
+            Method::new(command.name_for_audit_log(), Role::App),
             granted.map_or(self.namespace(), String::as_str),
         )?;
         Ok(())
@@ -120,10 +117,8 @@ impl ClientContext {
         let channels = &self.server_state.pubsub_broker;
         if let ("publish", [channel, payload]) = (command.name, parts) {
             let message = self.build_pubsub_message(channel.clone(), payload.clone())?;
-            RequestPermit::acquire(
-                &self.caller,
-                command.name_for_audit_log(),
-                Role::App,
+            self.acquire_permit_for(
+                Method::new(command.name_for_audit_log(), Role::App),
                 &message.namespace,
             )?;
             return Ok(count_to_reply(channels.publish(message)));

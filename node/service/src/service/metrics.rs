@@ -38,6 +38,12 @@ impl SessionRequestService {
         self.coordinator.finish_requests(method, 1, failure, latency);
     }
 
+    /// Unstable. Counts a request that was denied a permit, and whose method has no latency histogram.
+    #[doc(hidden)]
+    pub fn count_rejection(&self, failure: &Failure) {
+        self.coordinator.counters.add_error(failure.reason().as_str());
+    }
+
     /// Records a request that was rejected before it started, and returns `failure` unchanged.
     pub fn record_rejection(&self, method: RequestMethod, failure: Failure) -> Failure {
         self.coordinator.finish_requests(method, 1, Some(&failure), Duration::ZERO);

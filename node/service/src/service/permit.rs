@@ -146,6 +146,17 @@ pub(super) fn end_stream_when_grant_removed<T>(
 }
 
 impl SessionRequestService {
+    /// Like [`Self::acquire_permit`], for a method that has no latency histogram.
+    pub(super) fn acquire_permit_for<'a>(
+        &self,
+        caller: &'a Caller,
+        method: Method,
+        namespace: &'a str,
+    ) -> Result<RequestPermit<'a>, Failure> {
+        RequestPermit::for_method(caller, method, namespace)
+            .inspect_err(|failure| self.count_rejection(failure))
+    }
+
     /// Authorizes and rate-limits a session request. A rejection is counted in the request metrics.
     pub fn acquire_permit<'a>(
         &self,

@@ -67,6 +67,10 @@ pub(super) enum Guard {
     CrossSiteRequests,
     IdleSockets,
     MemoryExhaustion,
+    /// Counting served requests in `sojourn_call_duration_seconds`.
+    RequestMetrics,
+    /// Counting requests that are denied a permit in `sojourn_call_errors_total`.
+    RejectionMetrics,
 }
 
 impl Guard {
@@ -96,8 +100,19 @@ impl Guard {
                 Connect | KeyGrpc | KeyPipeline | Gateway | OidcLogout,
             )
             | (CredentialRevocation | ConnectionLimit, Connect | KeyGrpc | KeyPipeline | Gateway)
+            | (
+                RequestMetrics | RejectionMetrics,
+                Grpc | Pipeline | Redis | Script | Http | Connect | KeyGrpc | KeyPipeline | Gateway,
+            )
+            | (RejectionMetrics, Feed | PubSub | OidcLogout)
             | (CrossSiteRequests, Connect | OidcLogout) => None,
 
+            (RequestMetrics, Feed | PubSub | OidcLogout | Console | InboundLink | OutboundLink) => {
+                Some("the histogram covers only requests that name a session ID or a Redis key")
+            }
+            (RejectionMetrics, Console | InboundLink | OutboundLink) => {
+                Some("internal callers are never denied a permit")
+            }
             (CredentialRevocation | ConnectionLimit, OidcLogout) => Some(
                 "the connection has no user; each token is checked against the provider's published keys",
             ),

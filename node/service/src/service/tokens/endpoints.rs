@@ -93,14 +93,16 @@ impl TokenEndpoints {
         let inactive = || json!({ "active": false });
         // An invalid token still counts against the client's rate limit.
         let Some(claims) = self.tokens.verify(token) else {
-            return Ok(caller.check_rate_limit().map(|()| inactive())?);
+            return Ok(self.check_rate_limit(caller).map(|()| inactive())?);
         };
         // A token that is bound to a key has the type `DPoP` (RFC 9449, section 6.2). A token that is bound
         // to a certificate remains a bearer token (RFC 8705).
         let token_type = if claims.cnf.contains_key("jkt") { "DPoP" } else { "Bearer" };
         let request =
             IntrospectRequest { namespace: claims.namespace.clone(), access_token: token.to_owned() };
-        let permit = match RequestPermit::for_method(caller, INTROSPECT, &claims.namespace)
+        let permit = match self
+            .service
+            .acquire_permit_for(caller, INTROSPECT, &claims.namespace)
             .map_err(TokenEndpointError::from)
         {
             Err(TokenEndpointError::NotGranted) => return Ok(inactive()),
@@ -131,13 +133,16 @@ impl TokenEndpoints {
         let result = match (self.tokens.verify(token), namespace) {
             (Some(claims), _) => self.revoke_session_by_claims(caller, claims).await,
             (None, Some(namespace)) => {
-                self.revoke_session_by_id(&RequestPermit::for_method(caller, REVOKE_BY_ID, namespace)?, token)
-                    .await
+                self.revoke_session_by_id(
+                    &self.service.acquire_permit_for(caller, REVOKE_BY_ID, namespace)?,
+                    token,
+                )
+                .await
             }
             (None, None) if is_well_formed_session_id(token) => {
                 return self.find_and_revoke_session(caller, token).await;
             }
-            (None, None) => caller.check_rate_limit(),
+            (None, None) => self.check_rate_limit(caller),
         };
         match result {
             Err(failure) if matches!(failure.reason(), Reason::SessionNotFound | Reason::SessionRotated) => {
@@ -163,7 +168,7 @@ impl TokenEndpoints {
             _ => Err(TokenEndpointError::NamespaceRequired),
         };
         for namespace in namespaces.iter().take(NAMESPACES_SEARCHED_FOR_TOKEN_MAX) {
-            let permit = RequestPermit::for_method(caller, REVOKE_BY_ID, namespace)?;
+            let permit = self.service.acquire_permit_for(caller, REVOKE_BY_ID, namespace)?;
             let read = SessionRequest::new(id.to_owned(), SessionOperation::Read(ReadOptions::default()));
             let Err(failure) =
                 self.service.resume_request(&permit, read, RequestWaitReason::NeedsAsyncHandling, None).await
@@ -180,7 +185,7 @@ impl TokenEndpoints {
     }
 
     async fn revoke_session_by_claims(&self, caller: &Caller, claims: Claims) -> Result<(), Failure> {
-        let permit = RequestPermit::for_method(caller, REVOKE_BY_CLAIMS, &claims.namespace)?;
+        let permit = self.service.acquire_permit_for(caller, REVOKE_BY_CLAIMS, &claims.namespace)?;
         let revoke = |deadline| {
             self.service.coordinator.revoke_token_session(
                 token_subject(&claims),
@@ -204,6 +209,10 @@ impl TokenEndpoints {
             .resume_request(permit, request, RequestWaitReason::NeedsAsyncHandling, None)
             .await
             .map(drop)
+    }
+
+    fn check_rate_limit(&self, caller: &Caller) -> Result<(), Failure> {
+        caller.check_rate_limit().inspect_err(|failure| self.service.count_rejection(failure))
     }
 
     /// Checks that the client may read the node's metrics.

@@ -64,6 +64,17 @@ impl HttpOperations {
         RequestPermit::for_method(caller, GATEWAY_CHECK, &gateway.namespace)
     }
 
+    /// Unstable. Like [`Self::authorize_gateway_check`], but counts a rejection in the request metrics.
+    #[doc(hidden)]
+    pub fn acquire_gateway_permit<'a>(
+        &self,
+        caller: &'a Caller,
+        gateway: &'a GatewayConfig,
+    ) -> Result<RequestPermit<'a>, Failure> {
+        Self::authorize_gateway_check(caller, gateway)
+            .inspect_err(|failure| self.service.count_rejection(failure))
+    }
+
     /// Checks a session for `gateway`, and extends its idle timeout.
     ///
     /// # Errors
@@ -127,7 +138,7 @@ impl HttpOperations {
         token: &LogoutToken,
         issued_at_s: u64,
     ) -> Result<(), Failure> {
-        let permit = RequestPermit::for_method(caller, BACKCHANNEL_LOGOUT, namespace)?;
+        let permit = self.service.acquire_permit_for(caller, BACKCHANNEL_LOGOUT, namespace)?;
         let apply = |deadline| {
             self.service.coordinator.apply_provider_logout_issued_at(namespace, token, issued_at_s, deadline)
         };
