@@ -48,7 +48,7 @@ impl EngineShared {
         self.has_deadline_passed_on_all_nodes(session.retained_until_ms(), now_ms)
             && self.wall_ms_if_safe_for_deletion().is_some()
             && (!session.may_be_outlived_by_stale_copy() || self.may_collect_tombstones(now_ms))
-            && (!self.is_global_record(key) || self.has_applied_logouts_until(session.retained_until_ms()))
+            && (!self.is_global(key) || self.has_applied_logouts_until(session.retained_until_ms()))
     }
 
     fn may_collect_tombstones(&self, now_ms: u64) -> bool {
@@ -58,11 +58,6 @@ impl EngineShared {
     fn has_applied_logouts_until(&self, expiry_ms: u64) -> bool {
         let has_no_peers = self.tombstone_collection_until_ms.load(Ordering::Relaxed) == u64::MAX;
         has_no_peers || expiry_ms < self.logouts_applied_until_ms.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn is_global_record(&self, key: Key) -> bool {
-        self.partition_cell_for_key(&key)
-            .is_ok_and(|(partition, _)| usize::from(partition.0) + 1 == self.partition_states.len())
     }
 
     /// Returns whether `deadline_ms` has passed on every node's clock, allowing for the maximum clock offset

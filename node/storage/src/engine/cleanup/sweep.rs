@@ -84,7 +84,7 @@ impl EngineShared {
             SweepAction::DeleteRecord
         } else if view.has_full_session_state()
             && !view.has_ended()
-            && !self.is_global_record(key)
+            && !self.is_global(key)
             && self.has_deadline_passed_on_all_nodes(view.expires_at_ms(), now_ms)
         {
             SweepAction::CheckIdleTimeoutWithPeers
