@@ -10,7 +10,7 @@ use crate::core::collection::CollectionRound;
 use crate::driver::ReplicationContext;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// A round starts over after this long, because retiring an origin or moving a partition invalidates its target.
+/// A round starts over after this long, because moving a partition invalidates its target.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long after its start a round allows collection. Every tombstone that is due by then is far older than the round.
 const PERMISSION_MS: u64 = 3_600_000;

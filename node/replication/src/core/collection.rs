@@ -49,6 +49,11 @@ impl CollectionRound {
             self.target = has_received_all
                 .then(|| partitions.iter().map(|it| (**it, local_state.vector(**it))).collect());
         }
+        // A retired origin leaves all version vectors, but only once every replica has all of its writes.
+        for (partition, target) in self.target.iter_mut().flatten() {
+            let current = local_state.vector(*partition);
+            target.dots.retain(|origin, _| current.dots.contains_key(origin));
+        }
         let is_delivered =
             self.target.is_some() && !core.topology.is_rebalancing() && self.awaited_peers(core).is_empty();
         self.delivered_since = self.delivered_since.or(Some(now)).filter(|_| is_delivered);
