@@ -75,11 +75,16 @@ impl FaultScheduler {
                     has_duration_elapsed,
                     active_fault,
                 });
-            } else if planned.fault.class() == FaultClass::RemoveNode && planned.lasts_ms > REMOVAL_RETRY_MS {
+            } else if planned.fault.class() == FaultClass::RemoveNode
+                && planned.start_at_ms + REMOVAL_RETRY_MS < world.plan.chaos_duration_ms
+            {
                 // Few plans have a removal, so it waits for a node that another fault is still using.
                 let start_at_ms = planned.start_at_ms + REMOVAL_RETRY_MS;
-                let retry =
-                    PlannedFault { start_at_ms, lasts_ms: planned.lasts_ms - REMOVAL_RETRY_MS, ..planned };
+                let retry = PlannedFault {
+                    start_at_ms,
+                    lasts_ms: planned.lasts_ms.saturating_sub(REMOVAL_RETRY_MS),
+                    ..planned
+                };
                 let position =
                     self.pending_faults.partition_point(|(_, next)| next.start_at_ms <= start_at_ms);
                 self.pending_faults.insert(position, (fault_index, retry));
