@@ -256,7 +256,11 @@ async fn missed_state_is_fetched_from_a_peer_without_a_leader() {
     let [leader, behind, ahead] = [0, 1, 2].map(|offset| (leader_index(&machines) + offset) % 3);
     machines[behind].network.block_inbound(&machines[behind].local_node.advertise);
     let replica = machines[ahead].membership().replica_id();
-    machines[leader].membership().propose(&MembershipChange::SetState { replica, state: NodeState::Draining }).await.unwrap();
+    machines[leader]
+        .membership()
+        .propose(&MembershipChange::SetState { replica, state: NodeState::Draining })
+        .await
+        .unwrap();
     let has_change = |view: &Membership| view.nodes[&replica].state != NodeState::Active;
     machines[ahead].wait_until("the change is committed", has_change).await;
     machines[leader].stop().await;
