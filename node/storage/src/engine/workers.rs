@@ -61,7 +61,6 @@ impl Engine {
                 "the final checkpoint failed; the log will be replayed at the next startup"
             );
         }
-        shared.report_waiting_carry_overs();
         shared.log.mark_failed("the storage engine has shut down");
         shared.stop_token.cancel();
         shared.wake_all_checkpoint_waiters();

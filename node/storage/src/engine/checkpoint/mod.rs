@@ -147,8 +147,12 @@ impl EngineShared {
         let mut group = Vec::new();
         let mut bytes = 0;
         for (partition, cell) in partitions {
-            let snapshot = self
-                .with_partition_lock(cell, |state| state.start_checkpoint(now, self.config.base_bytes_min));
+            let snapshot = self.with_partition_lock(cell, |state| {
+                let mut snapshot = state.start_checkpoint(now, self.config.base_bytes_min)?;
+                let keys = snapshot.dirty_records.iter().map(|record| record.key);
+                snapshot.batch = self.displaced_records.lock().checkpoint(keys);
+                Some(snapshot)
+            });
             let Some(snapshot) = snapshot else { continue };
             bytes += snapshot.dirty_bytes;
             group.push((partition, cell, snapshot));

@@ -1,5 +1,6 @@
 //! Opens the engine and recovers its state from the store.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize};
 
@@ -28,6 +29,7 @@ use crate::engine::partition::idempotency::IdempotencyCache;
 use crate::engine::partition::metadata::{PartitionMetadata, StoredPartition};
 use crate::engine::partition::{PartitionKeyRange, PartitionState};
 use crate::engine::remote::deferred::DeferredWriteQueue;
+use crate::engine::remote::displaced::DisplacedRecords;
 use crate::engine::shared::{EngineShared, SharedPartitionState, WriteThrottle};
 use crate::engine::stats::EngineMetricCounters;
 use crate::engine::write::stalled::StalledWriteQueue;
@@ -82,7 +84,7 @@ impl Engine {
             idle_session_queue: Arc::default(),
             ending_queue: Arc::default(),
             foreign_write_count: AtomicU64::new(0),
-            displaced_records: Mutex::default(),
+            displaced_records: Mutex::new(DisplacedRecords::load(&*store)?),
             tombstone_collection_until_ms: AtomicU64::new(u64::MAX),
             logouts_applied_until_ms: AtomicU64::new(0),
             redated_record_count: AtomicU64::new(0),
@@ -131,20 +133,19 @@ impl Engine {
                 .filter(|block| !sojourn_model::injected_bug!(ReplayDropsLastBlock) || Some(*block) != last)
                 .copied(),
         )?;
-        shared.queue_incomplete_records_for_repair();
+        shared.resume_incomplete_records()?;
         Ok(Arc::new(Self { shared: Arc::new(shared) }))
     }
 }
 
 impl EngineShared {
-    fn queue_incomplete_records_for_repair(&self) {
+    fn resume_incomplete_records(&self) -> Result<(), StoreError> {
+        let mut keys = BTreeSet::new();
         for cell in &self.partition_states {
-            cell.state
-                .lock()
-                .incomplete_record_keys()
-                .iter()
-                .for_each(|key| self.incomplete_record_fetch_queue.push(*key));
+            keys.extend(cell.state.lock().incomplete_record_keys());
         }
+        keys.iter().for_each(|key| self.incomplete_record_fetch_queue.push(*key));
+        self.displaced_records.lock().delete_orphans(&keys, &*self.store)
     }
 }
 

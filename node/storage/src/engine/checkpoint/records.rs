@@ -8,7 +8,7 @@ use crate::engine::partition::deltas::{ChangedRecordParts, FieldNames, RecordDel
 use crate::engine::partition::{CheckpointSnapshot, DirtyRecord, Tombstone};
 use crate::engine::shared::EngineShared;
 use crate::store::keys::{PartitionKey, RecordKey, StoreKey};
-use crate::store::{Batch, StoreError, Tree};
+use crate::store::{StoreError, Tree};
 
 /// What a checkpoint has written for one partition.
 pub(super) struct WrittenPartition {
@@ -29,7 +29,7 @@ impl EngineShared {
         snapshot: CheckpointSnapshot,
         on_progress: impl Fn(usize),
     ) -> Result<WrittenPartition, StoreError> {
-        let mut batch = Batch::default();
+        let mut batch = snapshot.batch;
         let mut changed_fields_by_record_key = Vec::new();
         let mut tombstones = Vec::new();
         let mut has_passed_self_check = true;

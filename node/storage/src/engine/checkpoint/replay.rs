@@ -63,8 +63,13 @@ impl EngineShared {
                     new_state: merged,
                     is_new_state_incomplete,
                     changed_parts,
+                    may_displace,
                     ..
                 })) => {
+                    // A copy that was ready has been carried over by a later entry of the log.
+                    if let Some(old_state) = old_state.as_ref().filter(|_| may_displace) {
+                        self.track_displaced_record(entry.key, old_state, &merged)?;
+                    }
                     state.replace_record(
                         entry.key,
                         old_state.as_ref(),

@@ -9,6 +9,7 @@ use sojourn_model::session::Key;
 use super::PartitionState;
 use super::deltas::{FieldNames, RecordDeltaState};
 use super::metadata::PartitionMetadata;
+use crate::store::Batch;
 
 /// The changed records and encoded metadata of one partition, which a checkpoint writes in a single batch.
 #[derive(Debug)]
@@ -17,6 +18,8 @@ pub(in crate::engine) struct CheckpointSnapshot {
     /// The memory that the changed records use, in bytes.
     pub(in crate::engine) dirty_bytes: usize,
     pub(in crate::engine) encoded_metadata: Vec<u8>,
+    /// Further changes that must be atomic with the records.
+    pub(in crate::engine) batch: Batch,
 }
 
 /// A changed record in a checkpoint snapshot.
@@ -79,7 +82,7 @@ impl PartitionState {
             &self.writes_received_ahead_of_log,
             now,
         );
-        Some(CheckpointSnapshot { dirty_records, dirty_bytes, encoded_metadata })
+        Some(CheckpointSnapshot { dirty_records, dirty_bytes, encoded_metadata, batch: Batch::default() })
     }
 
     /// Marks a checkpoint as written to disk. Its records can now be evicted from the cache, unless they have

@@ -24,7 +24,7 @@ pub(in crate::engine) struct PendingRecordChange {
     pub(in crate::engine) ends_session: bool,
     has_login_conflict: bool,
     /// Whether the merge changes the generation or adds to an incomplete record, which a carry-over may follow.
-    may_displace: bool,
+    pub(in crate::engine) may_displace: bool,
 }
 
 /// The result of merging a peer's full state, or a single replicated write, into a record.

@@ -5,8 +5,9 @@
 
 mod abandon_repair;
 mod apply;
-pub(super) mod carry_over;
+mod carry_over;
 pub(super) mod deferred;
+pub(super) mod displaced;
 mod gaps;
 pub(super) mod merge;
 mod states;

@@ -163,6 +163,32 @@ async fn hashes_created_on_both_sides_of_the_horizon_merge() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn copy_that_waits_to_be_carried_over_survives_a_restart() {
+    for has_checkpoint in [true, false] {
+        let [eu, us] = [1, 2].map(Region::new);
+        eu.at(BOUNDARY_MS - 1).set(field("a", ""), DAY_MS).await;
+        us.at(BOUNDARY_MS).set(field("b", ""), DAY_MS).await;
+        us.set(field("c", ""), DAY_MS).await;
+        let overtaking = all_log_entries(&us.engine).await.split_off(1);
+        eu.engine.apply_remote_entries(overtaking).await.unwrap();
+        assert_eq!(eu.fields().await, ["c"]);
+        let log = &eu.engine.shared.log;
+        log.wait_until_synced(log.newest_block_number().unwrap()).await.unwrap();
+        if has_checkpoint {
+            eu.engine.persist().await.unwrap();
+        }
+        let eu = Region { engine: eu.node.crash_and_reopen(eu.engine), node: eu.node };
+        eu.receive_log(&us).await;
+        assert_eq!(eu.fields().await, ["a", "b", "c"], "checkpoint: {has_checkpoint}");
+        eu.engine.persist().await.unwrap();
+        assert_eq!(
+            eu.engine.shared.store.scan(crate::store::Tree::Partitions, &[0xff], &[0xff; 3], 1).unwrap(),
+            []
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn pruning_keeps_concurrent_writes_and_removals() {
     let removal = |name: &str| Changes { remove_attributes: vec![name.into()], ..Changes::default() };
     let regions = [1, 2].map(Region::new);
