@@ -6,21 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.linearizability import build_checker
 from tests.faults.network import private_network
 from tests.faults.region import Region
 from tests.faults.results import format_row, format_table
 from tests.faults.rows import ROWS, Row
 from tests.faults.trial import Trial
-from tests.support import tools
 from tests.support.cluster import Cluster
-
-
-@pytest.fixture(scope="module", autouse=True)
-def installed_tools() -> None:
-    """The private network reaches no package registry."""
-    tools.apt("nftables")
-    build_checker()
 
 
 @pytest.fixture(scope="module")

@@ -93,14 +93,20 @@ impl Topology {
 
     /// Returns the nodes of this region, from which its in-sync set is chosen.
     pub(super) fn roster(&self) -> Roster {
-        let replicas_in = |partitions: &[RegionReplicas]| -> Nodes {
-            partitions.iter().flat_map(|regions| self.regional_group(regions)).collect()
-        };
         let neighbors = self.node_regions.keys().copied().filter(|id| self.is_peer_in_same_region(*id));
         let nodes: Nodes = neighbors.chain([self.local_origin.replica]).collect();
-        let serving = replicas_in(&self.layout.partitions);
+        let voters_in = |partitions: &[RegionReplicas]| {
+            let mut voters: Nodes =
+                partitions.iter().flat_map(|regions| self.regional_group(regions)).collect();
+            // Two nodes cannot decide which of them continues, so a drained or joining node breaks the tie.
+            if voters.len() == 2 {
+                voters.extend(nodes.difference(&voters).next().copied());
+            }
+            voters
+        };
+        let serving = voters_in(&self.layout.partitions);
         let next_voters =
-            self.layout.next.as_ref().map(|next| replicas_in(&next.partitions)).unwrap_or_default();
+            self.layout.next.as_ref().map(|next| voters_in(&next.partitions)).unwrap_or_default();
         let excluded_max = serving.len().saturating_sub(1) / 2;
         let groups = self.layout.partitions.iter().map(|regions| self.regional_group(regions));
         Roster {

@@ -21,7 +21,7 @@ pub(crate) struct InSyncSet {
 pub(crate) struct Roster {
     /// All nodes, including this one.
     pub(crate) nodes: Nodes,
-    /// The nodes that count toward a majority. Joining and drained nodes do not.
+    /// The nodes that count toward a majority. A joining or drained node counts only as the third.
     pub(crate) voters: Nodes,
     /// The voters after the rebalancing that is in progress. Empty if there is none.
     pub(crate) next_voters: Nodes,
