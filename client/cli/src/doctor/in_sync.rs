@@ -23,6 +23,19 @@ pub(crate) fn in_sync_sets(views: &[NodeStatusView]) -> BTreeMap<&str, &InSyncSt
     sets.into_iter().collect()
 }
 
+/// Returns the effect on users if the region's remaining nodes do not serve all requests.
+pub(super) fn describe_outage(views: &[NodeStatusView], region: &str) -> Option<&'static str> {
+    if let Some(set) = in_sync_sets(views).get(region) {
+        return set.lacks_current_replicas.then_some(
+            "Some Redis keys are unavailable, because only the missing nodes may have their latest writes.",
+        );
+    }
+    let statuses = views.iter().filter(|view| view.node.region == region).flat_map(|view| &view.status);
+    statuses.flat_map(|status| &status.in_sync).any(|set| set.state() == InSyncState::NoMajority).then_some(
+        "The region rejects all requests until it has a majority again, or you run `sojourn node serve-alone`.",
+    )
+}
+
 pub(super) fn find_excluded_nodes(network: &ClusterConnectivity<'_>) -> Vec<Finding> {
     let views = network.node_views;
     let mut findings = Vec::new();
@@ -36,7 +49,10 @@ pub(super) fn find_excluded_nodes(network: &ClusterConnectivity<'_>) -> Vec<Find
                 format!("excluded from the in-sync set of region {region} ({})", fault_label(fault));
             findings.push(
                 Finding::new(ProblemKind::NodeExcluded, &view.node.name, problem)
-                    .with_user_impact("The region's other nodes serve without it, with less redundancy.")
+                    .with_user_impact(
+                        describe_outage(views, region)
+                            .unwrap_or("The region's other nodes serve without it, with less redundancy."),
+                    )
                     .with_remedy(remedy(fault)),
             );
         }

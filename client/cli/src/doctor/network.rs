@@ -5,6 +5,7 @@ use sojourn_toolkit::cluster::NodeStatusView;
 
 use super::connectivity::ClusterConnectivity;
 use super::finding::{Finding, ProblemKind, format_truncated_list};
+use super::in_sync::describe_outage;
 
 pub(super) fn find_network_problems(network: &ClusterConnectivity<'_>) -> Vec<Finding> {
     let mut findings = find_unresponsive_nodes(network);
@@ -47,10 +48,10 @@ fn find_unresponsive_nodes(network: &ClusterConnectivity<'_>) -> Vec<Finding> {
                 format!("{} of {} nodes in region {region} unreachable ({error})", down.len(), nodes.len());
             findings.push(
                 Finding::new(ProblemKind::NodesUnreachable, format_node_names(&down), problem)
-                    .with_user_impact(
+                    .with_user_impact(describe_outage(network.node_views, region).unwrap_or(
                         "The remaining replicas serve the sessions. Requests at ALL do not succeed, nor do those at \
                          LOCAL_QUORUM where most replicas of a session are down.",
-                    )
+                    ))
                     .with_remedy("Start the nodes or restore their network. After a disk loss, run `sojourn node replace`."),
             );
         }

@@ -159,3 +159,18 @@ fn names_the_node_that_the_majority_has_excluded() {
     }
     assert_eq!(headlines(&views), ["ap-2: excluded from the in-sync set of region ap (out_of_sync)"]);
 }
+
+#[test]
+fn reports_whether_the_remaining_nodes_serve() {
+    for (state, lacks_current_replicas, effect) in [
+        (InSyncState::ServingAsMinority, false, "The remaining replicas serve"),
+        (InSyncState::Member, true, "Some Redis keys are unavailable"),
+        (InSyncState::NoMajority, false, "The region rejects all requests"),
+    ] {
+        let mut views = cluster_views(&["ap-2", "ap-3"], &[]);
+        views[0].status.as_mut().unwrap().in_sync =
+            Some(InSyncStatus { state: state.into(), lacks_current_replicas, ..Default::default() });
+        let finding = &diagnose_cluster(&views, 0)[0];
+        assert!(finding.user_impact.starts_with(effect), "{finding:?}");
+    }
+}

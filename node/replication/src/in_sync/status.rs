@@ -19,6 +19,7 @@ impl InSyncMachine {
             excluded: self.roster.nodes.difference(&self.set.members).map(describe).collect(),
             state: self.state().into(),
             evictions_total: self.evictions,
+            lacks_current_replicas: !self.unavailable_groups().is_empty(),
         }
     }
 
