@@ -69,11 +69,9 @@ class Round:
         for node in range(CONNECTIONS):
             self.connect(node)
         self.send(0, parts("FLUSHALL"))
-        # Each node has its own script cache. Half of the scripts start out unknown, but only if there is one node.
-        known = SCRIPTS if len(self.test.ports) > 1 else SCRIPTS[::2]
-        for index in range(CONNECTIONS):
-            self.send(index, parts("SCRIPT", "FLUSH"), *(parts("SCRIPT", "LOAD", source) for source in known))
-        self.send(0, parts("SCRIPT", "EXISTS", *(hashlib.sha1(source).hexdigest() for source in SCRIPTS)))
+        # Half of the scripts start out unknown. The others must be known at every node.
+        self.send(0, parts("SCRIPT", "FLUSH"), *(parts("SCRIPT", "LOAD", source) for source in SCRIPTS[::2]))
+        self.send(1, parts("SCRIPT", "EXISTS", *(hashlib.sha1(source).hexdigest() for source in SCRIPTS)))
         for _ in range(PIPELINES_PER_ROUND):
             units = [self.generator.unit() for _ in range(self.random.choice((1, 1, 1, 2, 4, 12)))]
             self.pipeline(self.random.randrange(CONNECTIONS), units)

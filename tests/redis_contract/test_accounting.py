@@ -68,6 +68,9 @@ def test_rejections_are_counted(cluster):
 
 def test_missed_quorums_are_counted_and_fail_if_strict(cluster, strictness):
     first, second, remote = cluster.nodes
+    with first.connect() as client:
+        client.pipeline(WRITES)
+        assert set(client.pipeline([(*write, "NX") for write in WRITES])) == {None}
     remote.kill()
     wait_until("the link has closed", lambda: first.metric("sojourn_peer_connected") == 1)
     with first.connect() as client:
@@ -75,3 +78,6 @@ def test_missed_quorums_are_counted_and_fail_if_strict(cluster, strictness):
         assert client("GET", "key:0") == b"later"
     assert error_codes(replies) == (["NOREPLICAS"] * len(WRITES) if strictness == "true" else [])
     assert sum(node.metric("sojourn_redis_missed_quorums_total") for node in (first, second)) == len(WRITES)
+    with first.connect() as client:
+        retries = client.pipeline([("SET", key, "later", "NX") for _, key, _ in WRITES])
+    assert error_codes(retries) == error_codes(replies)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import secrets
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
@@ -27,6 +29,10 @@ def fresh(prefix: str) -> str:
 def play(client: Client, *steps: tuple[Command, Reply]) -> None:
     for command, expected in steps:
         assert client(*command) == expected, " ".join(map(str, command))
+
+
+def has_passed(moment: float) -> bool:
+    return time.time() > moment
 
 
 def is_cut_off(node: Node) -> bool:
@@ -106,6 +112,28 @@ def test_merge_after_partition(cluster: Cluster) -> None:
             assert sorted(client("SMEMBERS", members)) == [b"far", b"kept", b"near"], "the merged set"
             value = client("GET", whole)
             assert value in (b'{"user":"bob"}', b'{"user":"ada","mfa":true}'), f"nobody wrote {value!r}"
+
+
+def test_concurrent_expire_and_set_end_as_on_one_server(cluster: Cluster, control_port: int) -> None:
+    keys = [fresh("plain:") for _ in range(2)]
+    with cluster.nodes[0].connect() as near, cluster.nodes[-1].connect() as far, Client(control_port) as control:
+        for client in (near, control):
+            play(client, *((("SET", key, "old", "EX", 1_000), "OK") for key in keys))
+        cluster.settle()
+        with cluster.wan.partitioned():
+            for client, command in (
+                (far, ("EXPIRE", keys[0], 9_000)),
+                *((near, ("SET", key, "new", "EX", 5_000)) for key in keys),
+                (far, ("EXPIRE", keys[1], 9_000)),
+            ):
+                assert client(*command) == control(*command)
+                # Timestamps order only writes from different milliseconds.
+                wait_until("the clock advances", partial(has_passed, time.time() + 0.002))
+        cluster.settle()
+        for client in (near, far):
+            for key in keys:
+                assert client("GET", key) == control("GET", key)
+                assert client("TTL", key) == pytest.approx(control("TTL", key), abs=100)
 
 
 def test_unknown_keys_in_one_pipeline(cluster: Cluster) -> None:

@@ -51,7 +51,7 @@ pub(super) struct SharedServerState {
     pub(super) namespace_by_database: Vec<String>,
     pub(super) pubsub_broker: Arc<PubSubBroker>,
     pub(super) key_event_notifier: KeyEventNotifier,
-    pub(super) script_cache: ScriptCache,
+    pub(super) script_cache: Arc<ScriptCache>,
     pub(super) script_limiter: ScriptConcurrencyLimiter,
     /// The passwords by user name. The default user's password (`redis.password_file`) is stored under the
     /// empty name.

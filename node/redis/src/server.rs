@@ -102,7 +102,7 @@ impl RedisServer {
             namespace_by_database: (0..DATABASE_COUNT).map(namespace).collect(),
             key_event_notifier: KeyEventNotifier::new(pubsub_broker.clone()),
             pubsub_broker,
-            script_cache: ScriptCache::default(),
+            script_cache: Arc::new(ScriptCache::default()),
             script_limiter: ScriptConcurrencyLimiter::default(),
             passwords,
             client_buffer_budget,
@@ -115,6 +115,7 @@ impl RedisServer {
             announcements: parking_lot::Mutex::default(),
         };
         let server_state = Arc::new(shared);
+        server_state.key_service.share_scripts(server_state.script_cache.clone());
         server_state.key_service.replication().set_redis_command_handler(&server_state);
         Self { server_state, env, open_connections: TaskTracker::new() }
     }

@@ -312,6 +312,12 @@ impl Connection {
             Method::new(audit_name, Role::Read)
         };
         let permit = client.acquire_permit_for(method, client.namespace())?;
+        let hashes: Vec<_> = commands
+            .iter()
+            .filter(|(command, _)| command.name == "evalsha")
+            .map(|(_, args)| args[1])
+            .collect();
+        client.server_state.key_service.fetch_missing_scripts(&hashes).await;
         let may_take_long = commands.len() > SMALL_TRANSACTION_COMMANDS_MAX
             || commands.iter().any(|(command, _)| matches!(command.kind, CommandKind::Eval));
         let slots = &client.server_state.script_limiter;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use sojourn_service::access::Role;
 use sojourn_service::service::RequestPermit;
+use sojourn_service::service::keys::ScriptStore;
 
 use super::arguments::{
     count_to_reply, escape_for_error_message, parse_integer, uppercase_keyword, wrong_arity_error,
@@ -251,14 +252,17 @@ impl ClientContext {
                 checked?;
                 Ok(Reply::bulk(scripts.insert(&Bytes::copy_from_slice(text))))
             }
-            ("EXISTS", hashes @ [_, ..]) => Ok(Reply::Array(
-                hashes.iter().map(|hash| Reply::Integer(scripts.get(hash).is_some().into())).collect(),
-            )),
+            ("EXISTS", hashes @ [_, ..]) => {
+                self.server_state.key_service.fetch_missing_scripts(hashes).await;
+                Ok(Reply::Array(
+                    hashes.iter().map(|hash| Reply::Integer(scripts.get(hash).is_some().into())).collect(),
+                ))
+            }
             ("FLUSH", options) if !super::database::are_valid_flush_options(options) => {
                 fail_with_reply("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
             }
             ("FLUSH", _) => {
-                scripts.clear();
+                self.server_state.key_service.flush_scripts().await;
                 Ok(Reply::OK)
             }
             ("LOAD" | "EXISTS", _) => wrong_arity_error(&format!("script|{}", action.to_lowercase())),

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use sojourn_service::service::keys::ScriptStore;
 
 use super::sha1_hex;
 
@@ -21,9 +22,8 @@ struct CachedScripts {
     total_bytes: usize,
 }
 
-impl ScriptCache {
-    /// Caches a script and returns its hash.
-    pub(crate) fn insert(&self, text: &Bytes) -> String {
+impl ScriptStore for ScriptCache {
+    fn insert(&self, text: &Bytes) -> String {
         let hash = sha1_hex(text);
         let mut entries = self.0.lock();
         if !entries.source_by_hash.contains_key(&hash) {
@@ -36,14 +36,12 @@ impl ScriptCache {
         hash
     }
 
-    /// Returns the source code of the script with the given hexadecimal SHA-1 hash. The hash is
-    /// case-insensitive.
-    pub(crate) fn get(&self, hash: &[u8]) -> Option<Bytes> {
+    fn get(&self, hash: &[u8]) -> Option<Bytes> {
         let hash = std::str::from_utf8(hash).ok()?.to_ascii_lowercase();
         self.0.lock().source_by_hash.get(&hash).cloned()
     }
 
-    pub(crate) fn clear(&self) {
+    fn clear(&self) {
         *self.0.lock() = CachedScripts::default();
     }
 }

@@ -251,4 +251,4 @@ fn not_granted_error(client: &str, role: Role, namespace: Option<&str>) -> Failu
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -21,7 +21,7 @@ const GRANTS_FILE: &str = r#"
     calls_per_second_max = 3
 "#;
 
-struct FrozenClock;
+pub(crate) struct FrozenClock;
 
 impl Clock for FrozenClock {
     fn monotonic(&self) -> Duration {

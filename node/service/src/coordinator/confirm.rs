@@ -6,9 +6,10 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use sojourn_base::status::{Failure, Reason};
+use sojourn_model::session::Key;
 use sojourn_model::session::epoch::includes_all_writes;
-use sojourn_replication::{Consistency, PeerRecord};
-use sojourn_storage::engine::CommittedWrite;
+use sojourn_replication::{AckShortfall, Consistency, PeerRecord};
+use sojourn_storage::engine::{CommittedWrite, Record};
 
 use super::{CausalToken, Deadline, RequestCoordinator, RequestedSession};
 
@@ -28,9 +29,13 @@ impl RequestCoordinator {
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let wait = deadline.remaining_wait_time(&*self.env.clock);
+        let report = |shortfall: AckShortfall| {
+            self.partial_success_error(target, committed, level, &shortfall.reached, &shortfall.missing)
+        };
         // Without a dot, this request wrote nothing, so there are no acknowledgments to wait for.
         let Some(dot) = committed.dot else {
-            return self.poll_until_replicated(target, committed, level, wait).await;
+            let record = Record { state: committed.state.clone(), vector: committed.vector.clone() };
+            return self.poll_until_replicated(target.key, &record, level, wait).await.map_err(report);
         };
         let acks = |wait| self.replica_client.wait_acks(target.partition, dot, level, wait);
         // On shutdown, stop waiting and report the confirmations that have arrived so far.
@@ -38,9 +43,18 @@ impl RequestCoordinator {
             Some(outcome) => outcome,
             None => acks(Duration::ZERO).await,
         };
-        outcome.map_err(|shortfall| {
-            self.partial_success_error(target, committed, level, &shortfall.reached, &shortfall.missing)
-        })
+        outcome.map_err(report)
+    }
+
+    /// Returns whether enough replicas have this node's record of `key`, or receive it within `wait`.
+    pub(crate) async fn is_record_replicated(
+        &self,
+        key: Key,
+        level: Consistency,
+        wait: Duration,
+    ) -> Result<bool, Failure> {
+        let Some(record) = self.engine.read(key).await? else { return Ok(true) };
+        Ok(self.poll_until_replicated(key, &record, level, wait).await.is_ok())
     }
 
     /// Polls other replicas until enough of them have the session state in `committed`. Used when a request
@@ -48,11 +62,11 @@ impl RequestCoordinator {
     /// to confirm.
     async fn poll_until_replicated(
         &self,
-        target: RequestedSession,
-        committed: &CommittedWrite,
+        key: Key,
+        committed: &Record,
         level: Consistency,
         wait: Duration,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), AckShortfall> {
         let all_replicated = |fetched: &[PeerRecord]| {
             fetched.iter().all(|fetched| peer_record_includes_commit(fetched, committed))
         };
@@ -60,7 +74,7 @@ impl RequestCoordinator {
         let mut missing = BTreeMap::new();
         let poll = async {
             loop {
-                match self.replica_client.fetch(target.key, level, wait).await {
+                match self.replica_client.fetch(key, level, wait).await {
                     Ok(fetched) if all_replicated(&fetched) => return true,
                     Ok(fetched) => (reached, missing) = self.count_up_to_date_replicas(&fetched, committed),
                     Err(shortfall) => {
@@ -72,8 +86,7 @@ impl RequestCoordinator {
             }
         };
         let is_confirmed = tokio::time::timeout(wait, poll).await.unwrap_or(false);
-        let partial_success = || self.partial_success_error(target, committed, level, &reached, &missing);
-        is_confirmed.then_some(()).ok_or_else(partial_success)
+        is_confirmed.then_some(()).ok_or(AckShortfall { reached, missing })
     }
 
     /// Counts the replicas in each region that have the `committed` session state, and those that lack it.
@@ -83,7 +96,7 @@ impl RequestCoordinator {
     fn count_up_to_date_replicas(
         &self,
         fetched: &[PeerRecord],
-        committed: &CommittedWrite,
+        committed: &Record,
     ) -> (ReplicaCountsByRegion, ReplicaCountsByRegion) {
         let membership = self.router.membership();
         let mut up_to_date = ReplicaCountsByRegion::new();
@@ -118,7 +131,7 @@ impl RequestCoordinator {
 
 /// Returns whether the record fetched from another replica includes all the writes in `committed`. The record
 /// may also include newer writes, because the two states might never be equal while clients keep writing.
-fn peer_record_includes_commit(fetched: &PeerRecord, committed: &CommittedWrite) -> bool {
+fn peer_record_includes_commit(fetched: &PeerRecord, committed: &Record) -> bool {
     let covers_writes = || !fetched.held_in_part && includes_all_writes(&fetched.vector, &committed.vector);
     fetched.state.as_ref() == Some(&committed.state) || covers_writes()
 }

@@ -47,16 +47,17 @@ impl RedisFastPathContext<'_> {
         else {
             return None;
         };
+        // Only a transaction can finish a logout whose owner fails.
+        if permit.priority() == RequestPriority::Logout {
+            return None;
+        }
         let may_only_update = permit.caller().has_quota_or_audit_log(permit.namespace());
         // Save the round trip if the owner would certainly decline.
-        let creates_or_deletes = || {
-            permit.priority() == RequestPriority::Logout
-                || engine.try_inspect_record(key, |record| record.is_none()) == Some(true)
-        };
+        let creates_key = || engine.try_inspect_record(key, |record| record.is_none()) == Some(true);
         if !self.partition_ownership.has_leases(self.started_at)
             || !self.service.replication.can_forward_command(owner, self.started_at)
             || self.service.fails_without_quorum(&self.policy)
-            || may_only_update && creates_or_deletes()
+            || may_only_update && creates_key()
         {
             return None;
         }

@@ -1,20 +1,22 @@
 //! The locks that transactions hold on keys at the keys' owner.
 //!
-//! Transactions lock their keys in one global order, which prevents deadlocks. Locks expire, because the node
-//! that runs a transaction may crash. Only Redis writes respect these locks; replicated entries merge as
-//! concurrent writes.
+//! Transactions lock their keys in one global order, which prevents deadlocks. A lock ends early if its owner or the
+//! node that runs its transaction is evicted, and expires in any case. Only Redis writes respect these locks;
+//! replicated entries merge as concurrent writes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use sojourn_base::env::Clock;
-use sojourn_model::session::Key;
+use sojourn_model::session::{Key, ReplicaId};
 use tokio::sync::Notify;
 
 /// How long a lock lasts unless its transaction renews it.
 pub(super) const LOCK_TTL: Duration = Duration::from_secs(2);
+/// How often a waiting transaction checks whether the lock has ended without being released.
+const LOCK_RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 const LOCK_SHARD_COUNT: usize = 64;
 
 pub(super) struct KeyLockTable {
@@ -24,15 +26,39 @@ pub(super) struct KeyLockTable {
 
 #[derive(Default)]
 struct LockShard {
-    holders_by_key: Mutex<BTreeMap<Key, LockHolder>>,
+    locks_by_key: Mutex<BTreeMap<Key, Lock>>,
+    waiting_transactions: Mutex<BTreeSet<u64>>,
     release_notifier: Notify,
 }
 
 #[derive(Clone, Copy)]
-struct LockHolder {
-    transaction_id: u64,
-    ownership_term: u64,
+pub(super) struct LockHolder {
+    pub(super) transaction_id: u64,
+    pub(super) ownership_term: u64,
+    pub(super) phase: LockPhase,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LockPhase {
+    /// The owner waits for the node that runs the transaction. Nodes of other regions or releases are not named.
+    Reading { coordinator: Option<ReplicaId> },
+    /// The owner is applying the writes, whatever happens to that node.
+    Committing,
+}
+
+#[derive(Clone, Copy)]
+struct Lock {
+    holder: LockHolder,
     expires_at: Duration,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LockOutcome {
+    Acquired,
+    /// The transaction already held the lock in this ownership term. A lock from an earlier term did not stop the
+    /// writes of the node that took over.
+    Renewed,
+    Taken,
 }
 
 impl KeyLockTable {
@@ -47,53 +73,78 @@ impl KeyLockTable {
 
     /// Runs `write` while no one else can lock or write the key. Returns `None` if the key is locked.
     pub(super) fn run_if_unlocked<T>(&self, key: Key, write: impl FnOnce() -> T) -> Option<T> {
-        let holders = self.shard_for_key(key).holders_by_key.lock();
-        (!holders.contains_key(&key)).then(write)
+        let locks = self.shard_for_key(key).locks_by_key.lock();
+        (!locks.contains_key(&key)).then(write)
     }
 
-    /// Acquires or renews the lock on `key`, and returns whether the transaction already held it in this
-    /// ownership term. A lock from an earlier term did not stop the writes of the node that took over.
-    ///
-    /// # Errors
-    /// Another transaction holds the lock. The error is the time until that lock expires.
     pub(super) fn try_acquire(
         &self,
         key: Key,
-        transaction_id: u64,
-        ownership_term: u64,
-    ) -> Result<bool, Duration> {
+        holder: LockHolder,
+        is_evicted: impl Fn(ReplicaId) -> bool,
+    ) -> LockOutcome {
         let now = self.clock.monotonic();
-        let mut holders = self.shard_for_key(key).holders_by_key.lock();
-        match holders.get(&key).copied().filter(|_| !sojourn_model::injected_bug!(KeyLockIsIgnored)) {
-            Some(other) if other.transaction_id != transaction_id && now < other.expires_at => {
-                Err(other.expires_at - now)
+        let is_abandoned = |other: LockHolder| match other.phase {
+            LockPhase::Reading { coordinator } => {
+                other.ownership_term < holder.ownership_term || coordinator.is_some_and(&is_evicted)
             }
-            previous => {
-                holders
-                    .insert(key, LockHolder { transaction_id, ownership_term, expires_at: now + LOCK_TTL });
-                Ok(previous.is_some_and(|previous| {
-                    previous.transaction_id == transaction_id && previous.ownership_term == ownership_term
-                }))
+            LockPhase::Committing => false,
+        };
+        let mut locks = self.shard_for_key(key).locks_by_key.lock();
+        let outcome = match locks.get(&key).filter(|_| !sojourn_model::injected_bug!(KeyLockIsIgnored)) {
+            Some(lock) if lock.holder.transaction_id == holder.transaction_id => {
+                match lock.holder.ownership_term == holder.ownership_term {
+                    true => LockOutcome::Renewed,
+                    false => LockOutcome::Acquired,
+                }
             }
-        }
+            Some(lock) if now < lock.expires_at && !is_abandoned(lock.holder) => return LockOutcome::Taken,
+            _ => LockOutcome::Acquired,
+        };
+        locks.insert(key, Lock { holder, expires_at: now + LOCK_TTL });
+        outcome
     }
 
-    pub(super) async fn acquire(&self, key: Key, transaction_id: u64, ownership_term: u64) {
+    /// Repeats `try_acquire` until it succeeds. Returns `false` if the transaction is aborted first, because nobody
+    /// would release the lock.
+    pub(super) async fn acquire(
+        &self,
+        key: Key,
+        transaction_id: u64,
+        try_acquire: impl Fn() -> LockOutcome,
+    ) -> bool {
+        let shard = self.shard_for_key(key);
+        let mut waiter = None;
         loop {
             // Subscribe before trying, so that a release between the attempt and the wait is not missed.
-            let released = self.shard_for_key(key).release_notifier.notified();
-            let Err(remaining) = self.try_acquire(key, transaction_id, ownership_term) else { return };
-            // Retry whether the lock was released or has expired.
-            let _ = tokio::time::timeout(remaining, released).await;
+            let released = shard.release_notifier.notified();
+            if try_acquire() != LockOutcome::Taken {
+                return true;
+            }
+            waiter.get_or_insert_with(|| Waiter::register(shard, transaction_id));
+            let _ = tokio::time::timeout(LOCK_RECHECK_INTERVAL, released).await;
+            if !shard.waiting_transactions.lock().contains(&transaction_id) {
+                return false;
+            }
         }
     }
 
-    pub(super) fn release(&self, keys: &[Key], transaction_id: u64) {
+    /// Ends a transaction's locks and waits. A commit in progress keeps its locks, because it relies on its version check.
+    pub(super) fn abort(&self, keys: &[Key], transaction_id: u64) {
+        for key in keys {
+            self.shard_for_key(*key).waiting_transactions.lock().remove(&transaction_id);
+        }
+        self.release(keys, |holder| {
+            holder.transaction_id == transaction_id && holder.phase != LockPhase::Committing
+        });
+    }
+
+    fn release(&self, keys: &[Key], is_released: impl Fn(LockHolder) -> bool) {
         for key in keys {
             let shard = self.shard_for_key(*key);
-            let mut holders = shard.holders_by_key.lock();
-            if holders.get(key).is_some_and(|holder| holder.transaction_id == transaction_id) {
-                holders.remove(key);
+            let mut locks = shard.locks_by_key.lock();
+            if locks.get(key).is_some_and(|lock| is_released(lock.holder)) {
+                locks.remove(key);
                 shard.release_notifier.notify_waiters();
             }
         }
@@ -103,8 +154,26 @@ impl KeyLockTable {
     pub(super) fn remove_expired(&self) {
         let now = self.clock.monotonic();
         for shard in &self.shards {
-            shard.holders_by_key.lock().retain(|_, holder| now < holder.expires_at);
+            shard.locks_by_key.lock().retain(|_, lock| now < lock.expires_at);
         }
+    }
+}
+
+struct Waiter<'a> {
+    shard: &'a LockShard,
+    transaction_id: u64,
+}
+
+impl<'a> Waiter<'a> {
+    fn register(shard: &'a LockShard, transaction_id: u64) -> Self {
+        shard.waiting_transactions.lock().insert(transaction_id);
+        Self { shard, transaction_id }
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.shard.waiting_transactions.lock().remove(&self.transaction_id);
     }
 }
 
@@ -117,6 +186,50 @@ pub(super) struct KeyLockGuard<'a> {
 
 impl Drop for KeyLockGuard<'_> {
     fn drop(&mut self) {
-        self.lock_table.release(self.keys, self.transaction_id);
+        self.lock_table.release(self.keys, |holder| holder.transaction_id == self.transaction_id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+    use crate::access::tests::FrozenClock;
+
+    const KEY: Key = Key([1; 16]);
+    const READING: LockPhase = LockPhase::Reading { coordinator: Some(ReplicaId(7)) };
+    const SECOND: LockHolder = LockHolder { transaction_id: 2, ownership_term: 1, phase: READING };
+
+    fn locked_table(phase: LockPhase) -> KeyLockTable {
+        let table = KeyLockTable::new(Arc::new(FrozenClock));
+        table.try_acquire(KEY, LockHolder { transaction_id: 1, ownership_term: 1, phase }, |_| false);
+        table
+    }
+
+    #[test]
+    fn eviction_or_abort_ends_a_lock_unless_its_commit_has_started() {
+        for (phase, outcome) in
+            [(READING, LockOutcome::Acquired), (LockPhase::Committing, LockOutcome::Taken)]
+        {
+            assert_eq!(locked_table(phase).try_acquire(KEY, SECOND, |_| false), LockOutcome::Taken);
+            assert_eq!(locked_table(phase).try_acquire(KEY, SECOND, |node| node == ReplicaId(7)), outcome);
+            let after_failover = LockHolder { ownership_term: 2, ..SECOND };
+            assert_eq!(locked_table(phase).try_acquire(KEY, after_failover, |_| false), outcome);
+            let table = locked_table(phase);
+            table.abort(&[KEY], 1);
+            assert_eq!(table.try_acquire(KEY, SECOND, |_| false), outcome);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn transaction_that_is_aborted_while_it_waits_takes_no_lock() {
+        let table = locked_table(READING);
+        let mut wait = Box::pin(table.acquire(KEY, 2, || table.try_acquire(KEY, SECOND, |_| false)));
+        assert_eq!((&mut wait).now_or_never(), None);
+        table.abort(&[KEY], 2);
+        table.abort(&[KEY], 1);
+        assert!(!wait.await);
+        assert_eq!(table.run_if_unlocked(KEY, || ()), Some(()));
     }
 }

@@ -14,6 +14,7 @@
 //! | `record`, `limits`, `name` | The handler's view of a key, the key limits, and the mapping to session IDs. |
 //! | `moved_logins` | Carries a login over to a renamed key. |
 //! | `forwarding` | Runs commands on a new or drained node, which has no partitions. |
+//! | `scripts` | Shares the script cache within the region. |
 //! | `format`, `legacy` | The switch to data format 6, and keys that were stored in format 5. |
 //! | `scan`, `statistics`, `maintenance` | Operations on whole databases. |
 
@@ -34,6 +35,7 @@ mod owner_messages;
 mod record;
 mod route;
 mod scan;
+mod scripts;
 mod statistics;
 mod transaction;
 mod wire;
@@ -58,6 +60,8 @@ pub use record::{
     RedisKeyView, STRING_VALUE_ATTRIBUTE,
 };
 pub(crate) use scan::ScanResult;
+#[doc(hidden)]
+pub use scripts::ScriptStore;
 pub use statistics::KeyCount;
 pub use transaction::CommandHandlerOutcome;
 pub use write::UnacknowledgedWrites;
@@ -73,6 +77,9 @@ pub use sojourn_storage::engine::PREFETCH_BATCH_SIZE;
 
 #[doc(hidden)]
 pub use crate::compat::service_keys::*;
+
+/// For how many of its keys a request contacts other nodes concurrently.
+const CONCURRENT_KEYS_MAX: usize = 256;
 
 /// What a Redis request needs from its keys: write access, a lookup in other regions, or locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +124,7 @@ pub struct RedisKeyService {
     session_id_hash_secrets: IdHashSecrets,
     id_cipher: SessionIdCipher,
     settings: OnceLock<RedisKeySettings>,
+    scripts: OnceLock<Arc<dyn ScriptStore>>,
     key_locks: KeyLockTable,
     /// The key of the flag record whose existence shows that the cluster has upgraded to data format 6, the
     /// current format for Redis keys.
@@ -137,6 +145,7 @@ impl RedisKeyService {
             replication: parts.replication,
             id_cipher: parts.id_cipher,
             settings: OnceLock::new(),
+            scripts: OnceLock::new(),
             access_control: parts.access_control,
             session_id_hash_secrets: parts.session_id_hash_secrets,
             data_format_v6_marker_key: format::key_of_format_upgrade_marker(&parts.record_key_secret),

@@ -11,10 +11,10 @@ use parking_lot::RwLockReadGuard;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::WriteDiscardReason;
 use sojourn_model::command::{Command, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite};
-use sojourn_model::session::{AuthState, Key, Partition, SessionView};
+use sojourn_model::session::{AuthState, Key, Partition, ReplicaId, SessionView};
 use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner, PartitionOwnershipView};
 
-use super::locks::KeyLockGuard;
+use super::locks::{KeyLockGuard, LockHolder, LockOutcome, LockPhase};
 use super::moved_logins::MovedLogin;
 use super::owner_messages::{
     CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse,
@@ -32,11 +32,14 @@ impl RedisKeyService {
     ) -> Result<PartitionOwnerResponse, Failure> {
         let PartitionOwnerRequest { namespace, record_keys, operation } = request;
         match operation {
-            PartitionOwnerOperation::Read { transaction_id, needs_cross_region_lookup, .. } => {
+            PartitionOwnerOperation::Read {
+                transaction_id, coordinator, needs_cross_region_lookup, ..
+            } => {
                 let read = self.serve_read(
                     &namespace,
                     &record_keys,
                     transaction_id,
+                    coordinator,
                     needs_cross_region_lookup,
                     deadline,
                 );
@@ -46,7 +49,14 @@ impl RedisKeyService {
                 self.commit_transaction_as_owner(&namespace, &record_keys, commit, deadline).await
             }
             PartitionOwnerOperation::Abort { transaction_id } => {
-                self.key_locks.release(&record_keys, transaction_id);
+                self.key_locks.abort(&record_keys, transaction_id);
+                Ok(PartitionOwnerResponse::Done)
+            }
+            PartitionOwnerOperation::FetchScripts(hashes) => {
+                Ok(PartitionOwnerResponse::Records(self.find_local_scripts(&hashes)))
+            }
+            PartitionOwnerOperation::FlushScripts => {
+                self.flush_local_scripts();
                 Ok(PartitionOwnerResponse::Done)
             }
             PartitionOwnerOperation::Scan { partition, records_max, include_key_names } => {
@@ -68,7 +78,14 @@ impl RedisKeyService {
         partitions
     }
 
-    fn ownership_term(&self) -> u64 {
+    fn try_lock(&self, key: Key, holder: LockHolder) -> LockOutcome {
+        let now = self.monotonic_now();
+        let region = self.replication.partition_owners_and_leases(now);
+        // Once the new set has its leases, the evicted node has lost its own, and starts no commit.
+        self.key_locks.try_acquire(key, holder, |node| region.has_leases(now) && !region.is_in_sync(node))
+    }
+
+    pub(super) fn ownership_term(&self) -> u64 {
         self.replication.partition_owners_and_leases(self.monotonic_now()).ownership_term()
     }
 
@@ -111,6 +128,7 @@ impl RedisKeyService {
         namespace: &str,
         keys: &[Key],
         transaction_id: u64,
+        coordinator: Option<ReplicaId>,
         needs_lookup: bool,
         deadline: Deadline,
     ) -> Result<PartitionOwnerResponse, Failure> {
@@ -130,10 +148,19 @@ impl RedisKeyService {
             }))
             .await?;
         }
+        let ownership_term = self.ownership_term();
+        let holder = LockHolder { transaction_id, ownership_term, phase: LockPhase::Reading { coordinator } };
         for key in lock_guard.keys {
-            self.key_locks.acquire(*key, transaction_id, self.ownership_term()).await;
+            if !self.key_locks.acquire(*key, transaction_id, || self.try_lock(*key, holder)).await {
+                return Ok(PartitionOwnerResponse::NotOwner);
+            }
         }
-        if self.wait_for_leases(&partitions, takes_locks).await.is_none() {
+        let may_read = self.wait_for_leases(&partitions, takes_locks).await.is_some_and(|region| {
+            !takes_locks
+                || region.ownership_term() == ownership_term
+                    && coordinator.is_none_or(|node| region.is_in_sync(node))
+        });
+        if !may_read {
             return Ok(PartitionOwnerResponse::NotOwner);
         }
         let mut records = Vec::new();
@@ -187,9 +214,11 @@ impl RedisKeyService {
         };
         let mut records = Vec::with_capacity(keys.len());
         for (key, expected) in keys.iter().zip(expected_versions) {
-            let Ok(was_held) = self.key_locks.try_acquire(*key, transaction_id, ownership_term) else {
+            let lock = self
+                .try_lock(*key, LockHolder { transaction_id, ownership_term, phase: LockPhase::Committing });
+            if lock == LockOutcome::Taken {
                 return Ok(PartitionOwnerResponse::Conflict);
-            };
+            }
             let engine = &self.coordinator.engine;
             let record = match engine.try_read_record_from_cache(*key) {
                 Some(cached) => cached,
@@ -198,7 +227,7 @@ impl RedisKeyService {
             let record = record.unwrap_or_default();
             // One request of a multi-request commit skips the version check if it still holds its lock. Only
             // a replicated entry can have changed the record, and that counts as a concurrent write.
-            if !(is_part_of_multi_request_commit && was_held)
+            if !(is_part_of_multi_request_commit && lock == LockOutcome::Renewed)
                 && record_version(&record) != expected
                 && !sojourn_model::injected_bug!(CommitSkipsVersionCheck)
             {
@@ -252,6 +281,9 @@ impl RedisKeyService {
         // The writes are applied, so other transactions need not wait for the acknowledgments.
         drop(lock_guard);
         self.wait_until_acknowledged(unacknowledged).await?;
+        if commands.len() < keys.len() && self.fails_without_quorum(&policy) {
+            Box::pin(self.confirm_unwritten_keys(keys, &commands, &policy, deadline)).await?;
+        }
         Ok(PartitionOwnerResponse::Done)
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sojourn_model::command::{RedisKeyAction, RedisKeyWrite};
-use sojourn_model::session::{Key, Partition};
+use sojourn_model::session::{Key, Partition, ReplicaId};
 
 use super::ScanResult;
 use super::moved_logins::MovedLogins;
@@ -25,6 +25,8 @@ pub(super) enum PartitionOwnerOperation {
     /// Reads the keys' records, and locks the keys unless `transaction_id` is 0.
     Read {
         transaction_id: u64,
+        /// The node whose eviction ends the locks.
+        coordinator: Option<ReplicaId>,
         needs_cross_region_lookup: bool,
         priority: RequestPriority,
     },
@@ -40,18 +42,25 @@ pub(super) enum PartitionOwnerOperation {
         records_max: usize,
         include_key_names: bool,
     },
+    /// Returns the cached scripts with these hashes, as records.
+    FetchScripts(Vec<Bytes>),
+    FlushScripts,
 }
 
 impl PartitionOwnerOperation {
     pub(super) fn priority(&self) -> RequestPriority {
-        let is_delete =
-            |(_, write): &(usize, RedisKeyWrite)| matches!(write.action, RedisKeyAction::Delete { .. });
         match self {
-            Self::Commit(commit) if commit.writes.iter().any(is_delete) => RequestPriority::Logout,
+            Self::Commit(commit) if commit.writes.iter().any(|(_, write)| is_delete(write)) => {
+                RequestPriority::Logout
+            }
             Self::Read { priority, .. } => *priority,
             _ => RequestPriority::Normal,
         }
     }
+}
+
+pub(super) fn is_delete(write: &RedisKeyWrite) -> bool {
+    matches!(write.action, RedisKeyAction::Delete { .. })
 }
 
 /// The writes that a transaction sends to one partition owner, with the record versions that the writes are

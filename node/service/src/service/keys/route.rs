@@ -87,8 +87,12 @@ impl RedisKeyService {
         deadline: Deadline,
     ) -> Result<Bytes, Failure> {
         let partition = self.coordinator.engine.partition_for_key(&key);
-        let operation =
-            PartitionOwnerOperation::Read { transaction_id: 0, needs_cross_region_lookup, priority };
+        let operation = PartitionOwnerOperation::Read {
+            transaction_id: 0,
+            coordinator: None,
+            needs_cross_region_lookup,
+            priority,
+        };
         let request =
             PartitionOwnerRequest { namespace: namespace.clone(), record_keys: vec![key], operation };
         // Let the owner do the lookup, so that a write that follows this read finds the key there.
@@ -138,7 +142,6 @@ impl RedisKeyService {
         &self,
         node: PartitionOwner,
         request: PartitionOwnerRequest,
-
         deadline: Deadline,
     ) -> Result<PartitionOwnerResponse, Failure> {
         let replica = match node {
@@ -174,7 +177,36 @@ impl RedisKeyService {
         Err(Failure::new(Reason::TimedOut, format!("{error}; the write may have been applied")))
     }
 
-    fn is_in_sync(&self, replica: ReplicaId) -> bool {
+    /// Releases a transaction's locks at one owner, without waiting for the response.
+    pub(super) fn abort_transaction(
+        self: &Arc<Self>,
+        owner: PartitionOwner,
+        record_keys: Vec<Key>,
+        transaction_id: u64,
+    ) {
+        let replica = match owner {
+            PartitionOwner::ThisNode => return self.key_locks.abort(&record_keys, transaction_id),
+            PartitionOwner::Peer(replica) => replica,
+            _ => return,
+        };
+        let operation = PartitionOwnerOperation::Abort { transaction_id };
+        let request = PartitionOwnerRequest { namespace: Arc::default(), record_keys, operation };
+        let service = self.clone();
+        let abort = async move {
+            let deadline = service.default_deadline();
+            // `NotOwner` means that the connection failed. An owner that is evicted drops its locks itself.
+            while let Ok(PartitionOwnerResponse::NotOwner) =
+                service.send_to_partition_owner(owner, request.clone(), deadline).await
+            {
+                if !service.is_in_sync(replica) || service.wait_before_retry(deadline).await.is_err() {
+                    break;
+                }
+            }
+        };
+        self.coordinator.env.spawn.spawn("keys.abort", Box::pin(abort));
+    }
+
+    pub(super) fn is_in_sync(&self, replica: ReplicaId) -> bool {
         self.replication.partition_owners_and_leases(self.monotonic_now()).is_in_sync(replica)
     }
 

@@ -10,7 +10,7 @@ use sojourn_model::command::{
     Changes, NewRedisKeyProperties, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite, SetMemberChanges,
     TtlChange,
 };
-use sojourn_model::session::{AuthState, Key, Partition, RedisKeyGeneration, Value, ValueKind};
+use sojourn_model::session::{AuthState, Key, Partition, RedisKeyGeneration, ReplicaId, Value, ValueKind};
 use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::key_request::Operation as Kind;
 use sojourn_proto::session::v1 as session;
@@ -62,10 +62,10 @@ pub(super) enum ExpectedResponseKind {
 impl ExpectedResponseKind {
     pub(super) fn for_operation(operation: &PartitionOwnerOperation) -> Self {
         match operation {
-            PartitionOwnerOperation::Read { .. } => Self::Records,
-            PartitionOwnerOperation::Commit(_) | PartitionOwnerOperation::Abort { .. } => {
-                Self::SuccessWithoutData
-            }
+            PartitionOwnerOperation::Read { .. } | PartitionOwnerOperation::FetchScripts(_) => Self::Records,
+            PartitionOwnerOperation::Commit(_)
+            | PartitionOwnerOperation::Abort { .. }
+            | PartitionOwnerOperation::FlushScripts => Self::SuccessWithoutData,
             PartitionOwnerOperation::Scan { .. } => Self::ScanPage,
         }
     }
@@ -73,12 +73,22 @@ impl ExpectedResponseKind {
 
 pub(super) fn encode_request(request: PartitionOwnerRequest, timeout: Duration) -> pb::KeyRequest {
     let operation = match request.operation {
-        PartitionOwnerOperation::Read { transaction_id, needs_cross_region_lookup, priority } => {
-            Kind::Read(pb::ReadKeys {
-                transaction: transaction_id,
-                is_lookup: needs_cross_region_lookup,
-                is_logout: priority == RequestPriority::Logout,
-            })
+        PartitionOwnerOperation::Read {
+            transaction_id,
+            coordinator,
+            needs_cross_region_lookup,
+            priority,
+        } => Kind::Read(pb::ReadKeys {
+            transaction: transaction_id,
+            is_lookup: needs_cross_region_lookup,
+            is_logout: priority == RequestPriority::Logout,
+            coordinator_replica_id: coordinator.map(|id| id.0.into()),
+        }),
+        PartitionOwnerOperation::FetchScripts(hashes) => {
+            Kind::Scripts(pb::AccessScripts { hashes, is_flush: false })
+        }
+        PartitionOwnerOperation::FlushScripts => {
+            Kind::Scripts(pb::AccessScripts { hashes: Vec::new(), is_flush: true })
         }
         PartitionOwnerOperation::Abort { transaction_id } => {
             Kind::Commit(pb::CommitKeys { transaction: transaction_id, is_abort: true, ..Default::default() })
@@ -126,10 +136,14 @@ fn decode_request(request: pb::KeyRequest) -> Option<PartitionOwnerRequest> {
             transaction: transaction_id,
             is_lookup: needs_cross_region_lookup,
             is_logout,
+            coordinator_replica_id,
         }) => {
+            let coordinator = coordinator_replica_id.map(u16::try_from).transpose().ok()?.map(ReplicaId);
             let priority = if is_logout { RequestPriority::Logout } else { RequestPriority::Normal };
-            PartitionOwnerOperation::Read { transaction_id, needs_cross_region_lookup, priority }
+            PartitionOwnerOperation::Read { transaction_id, coordinator, needs_cross_region_lookup, priority }
         }
+        Kind::Scripts(scripts) if scripts.is_flush => PartitionOwnerOperation::FlushScripts,
+        Kind::Scripts(scripts) => PartitionOwnerOperation::FetchScripts(scripts.hashes),
         Kind::Commit(commit) if commit.is_abort => {
             PartitionOwnerOperation::Abort { transaction_id: commit.transaction }
         }

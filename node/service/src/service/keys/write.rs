@@ -1,5 +1,7 @@
 //! The steps that every write to a Redis key goes through: authorization, application and acknowledgment.
 
+use std::collections::BTreeSet;
+
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::{Command, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite};
@@ -10,8 +12,8 @@ use sojourn_replication::core::FailoverStatus;
 use sojourn_replication::{Consistency, PartitionOwnershipView, RegionAck};
 use sojourn_storage::engine::{Durability, EngineError, ExecuteOptions, LoggedWrite, NamespaceUsage};
 
-use super::RedisKeyService;
 use super::accounting::UnfinishedRequests;
+use super::{CONCURRENT_KEYS_MAX, RedisKeyService};
 use crate::access::Role;
 use crate::audit::AuditEntry;
 use crate::coordinator::{Deadline, RedisKeyPolicy};
@@ -248,6 +250,26 @@ impl RedisKeyService {
             let results =
                 futures::future::join_all(unacknowledged.required_confirmations.iter().map(confirm)).await;
             self.report_missed_quorum(results.iter().filter(|result| result.is_err()).count())?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the quorum of the keys that a commit has left unchanged. It may be the retry of a write that missed it.
+    pub(super) async fn confirm_unwritten_keys(
+        &self,
+        keys: &[Key],
+        commands: &[(Key, Command)],
+        policy: &RedisKeyPolicy,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let (level, _) = policy.default_consistency_and_durability();
+        let written: BTreeSet<&Key> = commands.iter().map(|(key, _)| key).collect();
+        for keys in keys.chunks(CONCURRENT_KEYS_MAX) {
+            let wait = deadline.remaining_wait_time(&*self.coordinator.env.clock) / 2;
+            let unwritten = keys.iter().filter(|key| !written.contains(key));
+            let checks = unwritten.map(|key| self.coordinator.is_record_replicated(*key, level, wait));
+            let results = futures::future::try_join_all(checks).await?;
+            self.report_missed_quorum(results.iter().filter(|is_replicated| !**is_replicated).count())?;
         }
         Ok(())
     }

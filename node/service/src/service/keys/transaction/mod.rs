@@ -7,34 +7,33 @@
 //!
 //! A transaction's future is copied several times before it runs, so the rare waits are boxed to keep it small.
 
+mod commit;
+mod resume;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryFutureExt;
-use futures::future::{join_all, try_join_all};
+use futures::future::try_join_all;
 use sojourn_base::env::Rng;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::RedisKeyWrite;
 use sojourn_model::session::{Key, RedisKeyGeneration, SessionView};
-use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner};
+use sojourn_replication::PartitionOwner;
 use tokio::sync::SemaphorePermit;
 
 use super::accounting::method_of_failed_request;
 use super::key_state::TransactionKeyState;
 use super::locks::LOCK_TTL;
-use super::moved_logins::{self, MovedLogins};
-use super::owner::owner_changed_mid_write_error;
-use super::owner_messages::{
-    CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse,
-};
+use super::owner_messages::{PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse};
 use super::record::record_version;
 use super::write::metrics_label_for_write;
 use super::{
-    KeyRequestContext, RedisKeyAccessMode, RedisKeyLimits, RedisKeyService, RedisKeyStatus, RedisKeyView,
-    RedisSlowPathReason, wire,
+    CONCURRENT_KEYS_MAX, KeyRequestContext, RedisKeyAccessMode, RedisKeyLimits, RedisKeyService,
+    RedisKeyStatus, RedisKeyView, RedisSlowPathReason, wire,
 };
 use crate::access::Role;
 use crate::coordinator::{Deadline, RedisKeyPolicy, RequestPriority};
@@ -125,6 +124,10 @@ impl RedisKeyService {
 }
 
 impl Transaction<'_> {
+    fn new_id(&self) -> u64 {
+        self.service.coordinator.env.rng.with(|rng| rng.random_range(1..=u64::MAX))
+    }
+
     fn add_keys(&mut self, names: Vec<Bytes>) -> Result<(), Failure> {
         if self.key_states.len() + names.len() > KEYS_PER_REQUEST_MAX {
             return Err(Failure::new(
@@ -163,7 +166,8 @@ impl Transaction<'_> {
             // Release the previous attempt's locks. The new attempt gets a new ID, so a delayed abort cannot
             // release its locks.
             self.release_locks();
-            self.id = service.coordinator.env.rng.with(|rng| rng.random_range(1..=u64::MAX));
+            self.id = self.new_id();
+            let ownership_term = service.ownership_term();
             let Some(locked_at) = self.read_and_lock_keys(&mut access, attempt).await? else {
                 self.release_locks();
                 service.wait_before_retry(self.deadline).await?;
@@ -203,9 +207,13 @@ impl Transaction<'_> {
                     script_reruns += 1;
                     self.add_keys(names)?;
                 }
+                // Without all locks, the records may not be one snapshot, and a commit could be applied only in part.
+                CommandHandlerOutcome::Commit(_) if self.may_have_lost_locks(ownership_term) => {
+                    self.release_locks();
+                    service.wait_before_retry(self.deadline).await?;
+                }
                 CommandHandlerOutcome::Commit(_) if !access.may_write => return Ok(RequestMethod::Get),
-                // The locks are about to expire, so start over. A commit on several owners that has lost a
-                // lock could be applied only in part.
+                // The locks are about to expire, so start over.
                 CommandHandlerOutcome::Commit(_)
                     if self.locked_keys.len() > 1
                         && service.monotonic_now() > locked_at + LOCK_TTL * 3 / 4 => {}
@@ -230,6 +238,22 @@ impl Transaction<'_> {
             tokio::task::yield_now().await;
         }
         Err(wire::malformed_message_error())
+    }
+
+    /// Returns whether locks at several owners may have ended through a failover. A single owner checks its own.
+    fn may_have_lost_locks(&self, ownership_term: u64) -> bool {
+        if self.locked_keys.len() < 2 {
+            return false;
+        }
+        let now = self.service.monotonic_now();
+        let region = self.service.replication.partition_owners_and_leases(now);
+        let has_new_owner = |slot: &TransactionKeyState| {
+            let owner = region.owner(self.service.coordinator.engine.partition_for_key(&slot.record_key));
+            owner != slot.owner && owner != PartitionOwner::Unowned
+        };
+        !region.has_leases(now)
+            || region.ownership_term() != ownership_term
+            || self.key_states.iter().any(has_new_owner)
     }
 
     /// Reads the records of all keys, locking them if necessary. Returns the monotonic time at which locking
@@ -277,7 +301,7 @@ impl Transaction<'_> {
                     .read_record(&self.namespace, slot.record_key, true, self.priority, self.deadline)
                     .map_ok(drop)
             };
-            for slots in self.key_states.chunks(256) {
+            for slots in self.key_states.chunks(CONCURRENT_KEYS_MAX) {
                 try_join_all(slots.iter().map(look_up)).await?;
             }
         }
@@ -288,10 +312,12 @@ impl Transaction<'_> {
             // or is canceled.
             self.locked_keys
                 .push((owner, indexes.iter().map(|index| self.key_states[*index].record_key).collect()));
+            let is_neighbor = matches!(owner, PartitionOwner::Peer(replica) if service.is_in_sync(replica));
             let mut remaining = &indexes[..];
             while !remaining.is_empty() {
                 let operation = PartitionOwnerOperation::Read {
                     transaction_id: self.id,
+                    coordinator: is_neighbor.then(|| service.coordinator.router.local_replica()),
                     needs_cross_region_lookup: false,
                     priority: self.priority,
                 };
@@ -470,166 +496,9 @@ impl Transaction<'_> {
         Ok(key_view)
     }
 
-    async fn commit(
-        &mut self,
-        permit: &RequestPermit<'_>,
-        statuses: &[RedisKeyStatus],
-        mut writes: Vec<(usize, RedisKeyWrite)>,
-    ) -> Result<PartitionOwnerResponse, Failure> {
-        let mut moved = MovedLogins::new();
-        if writes.len() > 1 && writes.iter().any(|(_, write)| write.changes.set_auth.is_some()) {
-            let find =
-                self.service.find_moved_logins(&self.namespace, &self.key_states, statuses, &mut writes);
-            let Some(found) = Box::pin(find).await? else { return Ok(PartitionOwnerResponse::Conflict) };
-            moved = found;
-        }
-        // Authorize every write before sending any, so that a denied write leaves all keys unchanged.
-        let mut audit_entries = Vec::new();
-        for (index, write) in &writes {
-            audit_entries.extend(self.service.authorize_write(
-                permit,
-                self.key_states[*index].record_key,
-                write,
-            )?);
-        }
-        let mut parts = self.split_into_commit_requests(writes.into_iter().collect(), &moved);
-        let outcome = match parts.pop() {
-            None => Ok(PartitionOwnerResponse::Done),
-            Some((owner, request)) if parts.is_empty() => {
-                self.service.send_to_partition_owner(owner, request, self.deadline).await
-            }
-            Some(last) => {
-                let outcomes = join_all(
-                    parts.into_iter().chain([last]).map(|part| self.send_one_of_several_commits(part)),
-                )
-                .await;
-                outcomes.into_iter().collect::<Result<(), Failure>>().map(|()| PartitionOwnerResponse::Done)
-            }
-        };
-        if matches!(outcome, Ok(PartitionOwnerResponse::Done)) {
-            // The commits have released the locks.
-            self.locked_keys.clear();
-        }
-        // After a conflict or an owner change, nothing was written. The retry creates its own audit entries.
-        if !matches!(outcome, Ok(PartitionOwnerResponse::Conflict | PartitionOwnerResponse::NotOwner)) {
-            let failed = outcome.as_ref().err().map(|failure| failure.reason().as_str());
-            audit_entries.into_iter().for_each(|entry| permit.caller().finish_audit(Some(entry), failed));
-        }
-        outcome
-    }
-
-    /// Splits the writes into one commit request per owner, or several if an owner's writes do not fit into
-    /// one message.
-    fn split_into_commit_requests(
-        &self,
-        mut writes: BTreeMap<usize, RedisKeyWrite>,
-        moved: &MovedLogins,
-    ) -> Vec<(PartitionOwner, PartitionOwnerRequest)> {
-        let mut chunks = Vec::new();
-        for (owner, indexes) in self.group_keys_by_owner() {
-            let mut bytes = 0;
-            let is_same_chunk = |index: &usize, _: &usize| {
-                bytes += writes.get(index).map_or(0, estimate_write_bytes);
-                let fits = owner == PartitionOwner::ThisNode || bytes < GRPC_MESSAGE_TARGET_BYTES;
-                // Reset the byte count when a new chunk starts.
-                bytes *= usize::from(fits);
-                fits
-            };
-            chunks.extend(indexes.chunk_by(is_same_chunk).map(|chunk| (owner, chunk.to_vec())));
-        }
-        // With several parts, one may be applied while another is rejected, so the transaction can no longer
-        // restart.
-        let is_part_of_multi_request_commit = chunks.len() > 1;
-        let part = |(owner, indexes): (PartitionOwner, Vec<usize>)| {
-            let slots = || indexes.iter().map(|index| &self.key_states[*index]);
-            let expected_versions = slots().map(|slot| record_version(&slot.encoded_record)).collect();
-            let chunk_writes = indexes
-                .iter()
-                .enumerate()
-                .filter_map(|(position, index)| Some((position, writes.remove(index)?)));
-            let commit = CommitRequest {
-                transaction_id: self.id,
-                expected_versions,
-                writes: chunk_writes.collect(),
-                moved_logins: moved_logins::select(moved, slots().map(|slot| slot.record_key)),
-                is_part_of_multi_request_commit,
-            };
-            (owner, self.build_partition_owner_request(&indexes, PartitionOwnerOperation::Commit(commit)))
-        };
-        chunks.into_iter().map(part).collect()
-    }
-
-    /// Commits one part of a transaction that was split into several requests.
-    ///
-    /// If the part is rejected, the transaction cannot restart, because other parts may already be applied.
-    /// Each write is instead resent separately to the node that now owns its key. That node checks that the
-    /// key's record has not changed.
-    async fn send_one_of_several_commits(
-        &self,
-        (owner, request): (PartitionOwner, PartitionOwnerRequest),
-    ) -> Result<(), Failure> {
-        let service = self.service;
-        let response = service.send_to_partition_owner(owner, request.clone(), self.deadline).await?;
-        let (
-            PartitionOwnerResponse::NotOwner | PartitionOwnerResponse::Conflict,
-            PartitionOwnerOperation::Commit(commit),
-        ) = (response, request.operation)
-        else {
-            return Ok(());
-        };
-        for (index, write) in commit.writes {
-            let key = request.record_keys[index];
-            let expected_versions = vec![commit.expected_versions[index]];
-            let commit = CommitRequest {
-                transaction_id: self.id,
-                expected_versions,
-                writes: vec![(0, write)],
-                moved_logins: moved_logins::select(&commit.moved_logins, [key]),
-                is_part_of_multi_request_commit: true,
-            };
-            let single = PartitionOwnerRequest {
-                namespace: self.namespace.clone(),
-                record_keys: vec![key],
-                operation: PartitionOwnerOperation::Commit(commit),
-            };
-            for attempt in 0.. {
-                let owner =
-                    service.partition_owner(service.coordinator.engine.partition_for_key(&key), attempt);
-                match service.send_to_partition_owner(owner, single.clone(), self.deadline).await? {
-                    PartitionOwnerResponse::Done => break,
-                    PartitionOwnerResponse::NotOwner => service
-                        .wait_before_retry(self.deadline)
-                        .await
-                        .map_err(|_| owner_changed_mid_write_error())?,
-                    _ => return Err(owner_changed_mid_write_error()),
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Releases all of the transaction's key locks. For locks on other nodes, it sends a release message
-    /// without waiting for the response. If that message is lost, the lock expires after its TTL.
     fn release_locks(&mut self) {
         for (owner, record_keys) in self.locked_keys.drain(..) {
-            match owner {
-                PartitionOwner::ThisNode => self.service.key_locks.release(&record_keys, self.id),
-                PartitionOwner::Peer(_) => {
-                    let request = PartitionOwnerRequest {
-                        namespace: self.namespace.clone(),
-                        record_keys,
-                        operation: PartitionOwnerOperation::Abort { transaction_id: self.id },
-                    };
-                    let service = self.service.clone();
-                    let release = async move {
-                        drop(
-                            service.send_to_partition_owner(owner, request, service.default_deadline()).await,
-                        )
-                    };
-                    self.service.coordinator.env.spawn.spawn("keys.abort", Box::pin(release));
-                }
-                _ => {}
-            }
+            self.service.abort_transaction(owner, record_keys, self.id);
         }
     }
 }
@@ -647,14 +516,4 @@ impl RedisKeyService {
         Ok(level != sojourn_replication::Consistency::LocalOne
             || self.replication.partition_owners_and_leases(self.monotonic_now()).has_other_regions())
     }
-}
-
-/// Estimates the encoded size of a write, in bytes.
-fn estimate_write_bytes(write: &RedisKeyWrite) -> usize {
-    let changes = &write.changes;
-    let set = changes.set_attributes.iter().map(|(name, value)| name.len() + value.bytes.len());
-    let removed = changes.remove_attributes.iter().map(|name| name.len());
-    let members =
-        changes.change_sets.iter().flat_map(|set| set.add.iter().chain(&set.remove)).map(Bytes::len);
-    64 + set.chain(removed).chain(members).map(|bytes| bytes + 8).sum::<usize>()
 }
