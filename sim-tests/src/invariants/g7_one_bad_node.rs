@@ -100,6 +100,11 @@ fn check_redis_requests(oracle: &Oracle) -> Result<(), String> {
                     sent_at.at_us,
                     *returned_at_us,
                 )
+                && !history.cluster_health.may_lack_current_replica(
+                    request.node,
+                    sent_at.at_us,
+                    *returned_at_us,
+                )
         };
         let failed = history
             .operations

@@ -21,6 +21,26 @@ impl ClusterHealthHistory {
             && self.sole_bad_node_candidates(node, from_us, until_us).is_some_and(|bad| !bad.contains(&node))
     }
 
+    /// Returns whether a node went bad while the other replicas of some partition may have been absent. They cannot catch
+    /// up without it, so Redis commands on that partition must fail instead of returning outdated values.
+    pub(crate) fn may_lack_current_replica(&self, node: NodeId, from_us: u64, until_us: u64) -> bool {
+        let Some(region) = self.region_of(node) else { return false };
+        let members = region.members_throughout(from_us, until_us);
+        let replicas = self.shape.replicas_per_region as usize;
+        let is_impaired_at = |member: NodeId, at_us: u64| {
+            region.impairments_during(at_us, at_us + 1).any(|(impairment, _)| impairment.affects(member))
+        };
+        // With more replicas, any two majorities share one.
+        self.shape.minority == MinorityPolicy::Stop
+            && replicas <= 2 * (members.len().saturating_sub(1) / 2)
+            && region.impairments_during(from_us, until_us).any(|(impairment, span)| {
+                let absent = members
+                    .iter()
+                    .filter(|member| !impairment.affects(**member) && is_impaired_at(**member, span.from_us));
+                absent.count() + 1 >= replicas
+            })
+    }
+
     /// Returns the fault, if any, because of which `node` must not report ready from `from_us` to `until_us`.
     pub(crate) fn fault_forbidding_readiness(
         &self,
@@ -47,11 +67,18 @@ impl ClusterHealthHistory {
         {
             return None;
         }
+        let mut link_ends = candidates.clone();
         for (impairment, span) in region.impairments_during(from_us, until_us) {
             if *impairment == Impairment::RegionWide || from_us < span.from_us + FAILOVER_US_MAX {
                 return None;
             }
             candidates.retain(|candidate| impairment.affects(*candidate));
+            link_ends
+                .retain(|end| impairment.affects(*end) || matches!(impairment, Impairment::LostWrites(_)));
+        }
+        // That a running node once lost data does not show which end of a failed link is at fault.
+        if link_ends.len() == 2 && !candidates.is_empty() {
+            return Some(link_ends);
         }
         (1..member_count).contains(&candidates.len()).then_some(candidates)
     }
