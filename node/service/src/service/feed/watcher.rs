@@ -181,7 +181,8 @@ impl FeedWatcher {
     }
 
     fn check_partitions_still_served(&mut self) -> Result<(), Failure> {
-        if !self.membership.has_changed().unwrap_or(false) {
+        // A closed channel may have a last update. Unless that is marked as seen, `wait_for_work` never waits again.
+        if !self.membership.has_changed().unwrap_or(true) {
             return Ok(());
         }
         self.membership.mark_unchanged();
