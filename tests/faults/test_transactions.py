@@ -53,7 +53,7 @@ def load(region: Region, step: Callable[[Node, Client], None]) -> Iterator[Calla
         yield wait_for_progress
 
 
-@pytest.mark.parametrize("fault", ["freeze", "isolated"])
+@pytest.mark.parametrize("fault", ["kill", "freeze", "isolated"])
 def test_logout_outlasts_the_owner(region: Region, fault: str) -> None:
     with ExitStack() as stack, ThreadPoolExecutor(len(KEYS)) as pool:
         reader, *clients = (stack.enter_context(region.nodes[-1].connect()) for _ in range(len(KEYS) + 1))
@@ -63,7 +63,7 @@ def test_logout_outlasts_the_owner(region: Region, fault: str) -> None:
             assert (replies, reader("EXISTS", *KEYS)) == ({1}, 0)
 
 
-def test_rename_loses_no_key(region: Region) -> None:
+def test_rename_leaves_exactly_one_key(region: Region) -> None:
     interrupted: list[tuple[Node, str, str]] = []
 
     def rename(node: Node, client: Client) -> None:
@@ -85,9 +85,7 @@ def test_rename_loses_no_key(region: Region) -> None:
     with region.nodes[-1].connect() as client:
         outcomes = Counter((node is region.target.node, client("EXISTS", *names)) for node, *names in interrupted)
     print(f"(at the killed node, remaining keys): {dict(outcomes)}")
-    assert outcomes
-    # A delete that only the killed node knew of is lost.
-    assert set(outcomes) <= {(False, 1), (True, 1), (True, 2)}
+    assert {count for _, count in outcomes} == {1}
 
 
 @pytest.mark.parametrize("fault", ["kill", "freeze", "delay", "isolated", "link"])

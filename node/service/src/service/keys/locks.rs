@@ -4,18 +4,18 @@
 //! node that runs its transaction is evicted, and expires in any case. Only Redis writes respect these locks;
 //! replicated entries merge as concurrent writes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use sojourn_base::env::Clock;
 use sojourn_model::session::{Key, ReplicaId};
-use tokio::sync::Notify;
+use tokio::sync::watch;
 
 /// How long a lock lasts unless its transaction renews it.
 pub(super) const LOCK_TTL: Duration = Duration::from_secs(2);
-/// How often a waiting transaction checks whether the lock has ended without being released.
+/// How often the first waiting transaction checks whether the lock has ended without being released.
 const LOCK_RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 const LOCK_SHARD_COUNT: usize = 64;
 
@@ -27,8 +27,14 @@ pub(super) struct KeyLockTable {
 #[derive(Default)]
 struct LockShard {
     locks_by_key: Mutex<BTreeMap<Key, Lock>>,
-    waiting_transactions: Mutex<BTreeSet<u64>>,
-    release_notifier: Notify,
+    /// The waiting transactions, oldest first.
+    queues_by_key: Mutex<BTreeMap<Key, VecDeque<QueueEntry>>>,
+}
+
+struct QueueEntry {
+    transaction_id: u64,
+    /// Signals that it is the transaction's turn to try. Dropping it ends the wait.
+    turn: watch::Sender<()>,
 }
 
 #[derive(Clone, Copy)]
@@ -77,18 +83,10 @@ impl KeyLockTable {
         (!locks.contains_key(&key)).then(write)
     }
 
-    pub(super) fn try_acquire(
-        &self,
-        key: Key,
-        holder: LockHolder,
-        is_evicted: impl Fn(ReplicaId) -> bool,
-    ) -> LockOutcome {
+    pub(super) fn try_acquire(&self, key: Key, holder: LockHolder) -> LockOutcome {
         let now = self.clock.monotonic();
-        let is_abandoned = |other: LockHolder| match other.phase {
-            LockPhase::Reading { coordinator } => {
-                other.ownership_term < holder.ownership_term || coordinator.is_some_and(&is_evicted)
-            }
-            LockPhase::Committing => false,
+        let is_abandoned = |other: LockHolder| {
+            other.phase != LockPhase::Committing && other.ownership_term < holder.ownership_term
         };
         let mut locks = self.shard_for_key(key).locks_by_key.lock();
         let outcome = match locks.get(&key).filter(|_| !sojourn_model::injected_bug!(KeyLockIsIgnored)) {
@@ -105,34 +103,46 @@ impl KeyLockTable {
         outcome
     }
 
-    /// Repeats `try_acquire` until it succeeds. Returns `false` if the transaction is aborted first, because nobody
-    /// would release the lock.
-    pub(super) async fn acquire(
-        &self,
-        key: Key,
-        transaction_id: u64,
-        try_acquire: impl Fn() -> LockOutcome,
-    ) -> bool {
+    /// Waits for a lock, behind the transactions that asked earlier. Returns `false` if the transaction is aborted first,
+    /// because nobody would release the lock.
+    pub(super) async fn acquire(&self, key: Key, holder: LockHolder) -> bool {
         let shard = self.shard_for_key(key);
-        let mut waiter = None;
-        loop {
-            // Subscribe before trying, so that a release between the attempt and the wait is not missed.
-            let released = shard.release_notifier.notified();
-            if try_acquire() != LockOutcome::Taken {
+        let transaction_id = holder.transaction_id;
+        let is_renewal = shard
+            .locks_by_key
+            .lock()
+            .get(&key)
+            .is_some_and(|lock| lock.holder.transaction_id == transaction_id);
+        let is_next = is_renewal || !shard.queues_by_key.lock().contains_key(&key);
+        if is_next && self.try_acquire(key, holder) != LockOutcome::Taken {
+            return true;
+        }
+        let (turn, mut turns) = watch::channel(());
+        shard.queues_by_key.lock().entry(key).or_default().push_back(QueueEntry { transaction_id, turn });
+        let _waiter = Waiter { shard, key, transaction_id };
+        shard.wake_first(key);
+        let _ = turns.changed().await;
+        while turns.has_changed().is_ok() {
+            if self.try_acquire(key, holder) != LockOutcome::Taken {
                 return true;
             }
-            waiter.get_or_insert_with(|| Waiter::register(shard, transaction_id));
-            let _ = tokio::time::timeout(LOCK_RECHECK_INTERVAL, released).await;
-            if !shard.waiting_transactions.lock().contains(&transaction_id) {
-                return false;
-            }
+            let _ = tokio::time::timeout(LOCK_RECHECK_INTERVAL, turns.changed()).await;
+        }
+        false
+    }
+
+    /// Releases the locks of the transactions that run on evicted nodes. The next holder needs the new set's leases, and
+    /// by then, those nodes have lost theirs and start no commit.
+    pub(super) fn release_evicted(&self, is_evicted: impl Fn(ReplicaId) -> bool) {
+        for shard in &self.shards {
+            shard.locks_by_key.lock().retain(|_, lock| !matches!(lock.holder.phase, LockPhase::Reading { coordinator: Some(node) } if is_evicted(node)));
         }
     }
 
     /// Ends a transaction's locks and waits. A commit in progress keeps its locks, because it relies on its version check.
     pub(super) fn abort(&self, keys: &[Key], transaction_id: u64) {
         for key in keys {
-            self.shard_for_key(*key).waiting_transactions.lock().remove(&transaction_id);
+            self.shard_for_key(*key).leave_queue(*key, transaction_id);
         }
         self.release(keys, |holder| {
             holder.transaction_id == transaction_id && holder.phase != LockPhase::Committing
@@ -145,7 +155,7 @@ impl KeyLockTable {
             let mut locks = shard.locks_by_key.lock();
             if locks.get(key).is_some_and(|lock| is_released(lock.holder)) {
                 locks.remove(key);
-                shard.release_notifier.notify_waiters();
+                shard.wake_first(*key);
             }
         }
     }
@@ -159,21 +169,33 @@ impl KeyLockTable {
     }
 }
 
-struct Waiter<'a> {
-    shard: &'a LockShard,
-    transaction_id: u64,
+impl LockShard {
+    fn wake_first(&self, key: Key) {
+        if let Some(first) = self.queues_by_key.lock().get(&key).and_then(VecDeque::front) {
+            first.turn.send_replace(());
+        }
+    }
+
+    fn leave_queue(&self, key: Key, transaction_id: u64) {
+        let mut queues = self.queues_by_key.lock();
+        let Some(queue) = queues.get_mut(&key) else { return };
+        queue.retain(|entry| entry.transaction_id != transaction_id);
+        match queue.front() {
+            Some(first) => first.turn.send_replace(()),
+            None => drop(queues.remove(&key)),
+        }
+    }
 }
 
-impl<'a> Waiter<'a> {
-    fn register(shard: &'a LockShard, transaction_id: u64) -> Self {
-        shard.waiting_transactions.lock().insert(transaction_id);
-        Self { shard, transaction_id }
-    }
+struct Waiter<'a> {
+    shard: &'a LockShard,
+    key: Key,
+    transaction_id: u64,
 }
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        self.shard.waiting_transactions.lock().remove(&self.transaction_id);
+        self.shard.leave_queue(self.key, self.transaction_id);
     }
 }
 
@@ -203,7 +225,7 @@ mod tests {
 
     fn locked_table(phase: LockPhase) -> KeyLockTable {
         let table = KeyLockTable::new(Arc::new(FrozenClock));
-        table.try_acquire(KEY, LockHolder { transaction_id: 1, ownership_term: 1, phase }, |_| false);
+        table.try_acquire(KEY, LockHolder { transaction_id: 1, ownership_term: 1, phase });
         table
     }
 
@@ -212,20 +234,23 @@ mod tests {
         for (phase, outcome) in
             [(READING, LockOutcome::Acquired), (LockPhase::Committing, LockOutcome::Taken)]
         {
-            assert_eq!(locked_table(phase).try_acquire(KEY, SECOND, |_| false), LockOutcome::Taken);
-            assert_eq!(locked_table(phase).try_acquire(KEY, SECOND, |node| node == ReplicaId(7)), outcome);
+            for (evicted, outcome) in [(6, LockOutcome::Taken), (7, outcome)] {
+                let table = locked_table(phase);
+                table.release_evicted(|node| node == ReplicaId(evicted));
+                assert_eq!(table.try_acquire(KEY, SECOND), outcome);
+            }
             let after_failover = LockHolder { ownership_term: 2, ..SECOND };
-            assert_eq!(locked_table(phase).try_acquire(KEY, after_failover, |_| false), outcome);
+            assert_eq!(locked_table(phase).try_acquire(KEY, after_failover), outcome);
             let table = locked_table(phase);
             table.abort(&[KEY], 1);
-            assert_eq!(table.try_acquire(KEY, SECOND, |_| false), outcome);
+            assert_eq!(table.try_acquire(KEY, SECOND), outcome);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn transaction_that_is_aborted_while_it_waits_takes_no_lock() {
         let table = locked_table(READING);
-        let mut wait = Box::pin(table.acquire(KEY, 2, || table.try_acquire(KEY, SECOND, |_| false)));
+        let mut wait = Box::pin(table.acquire(KEY, SECOND));
         assert_eq!((&mut wait).now_or_never(), None);
         table.abort(&[KEY], 2);
         table.abort(&[KEY], 1);

@@ -121,6 +121,7 @@ async fn run_maintenance_loop(service: Weak<RedisKeyService>) {
     for minute in 0.. {
         let Some(keys) = service.upgrade() else { return };
         keys.key_locks.remove_expired();
+        keys.remove_expired_commit_copies();
         if keys.refresh_data_format_upgraded_flag().await
             && minute % REVOKED_KEY_SCAN_INTERVAL_MINUTES == REVOKED_KEY_SCAN_DELAY_MINUTES
             && let Err(failure) = keys.recheck_validity_of_long_lived_keys().await

@@ -41,10 +41,12 @@ mod transaction;
 mod wire;
 mod write;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::{RequestCounters, TraceSampler};
 use sojourn_model::session::{Key, SessionLimits};
@@ -126,6 +128,8 @@ pub struct RedisKeyService {
     settings: OnceLock<RedisKeySettings>,
     scripts: OnceLock<Arc<dyn ScriptStore>>,
     key_locks: KeyLockTable,
+    /// The commits that this node stands by for, by transaction ID.
+    commit_copies: Mutex<BTreeMap<u64, transaction::CommitCopy>>,
     /// The key of the flag record whose existence shows that the cluster has upgraded to data format 6, the
     /// current format for Redis keys.
     data_format_v6_marker_key: Key,
@@ -146,6 +150,7 @@ impl RedisKeyService {
             id_cipher: parts.id_cipher,
             settings: OnceLock::new(),
             scripts: OnceLock::new(),
+            commit_copies: Mutex::default(),
             access_control: parts.access_control,
             session_id_hash_secrets: parts.session_id_hash_secrets,
             data_format_v6_marker_key: format::key_of_format_upgrade_marker(&parts.record_key_secret),
@@ -156,6 +161,7 @@ impl RedisKeyService {
         });
         keys.replication.set_redis_key_request_handler(&keys);
         keys.spawn_maintenance();
+        keys.spawn_eviction_watch();
         keys
     }
 

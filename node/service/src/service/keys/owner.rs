@@ -20,6 +20,7 @@ use super::owner_messages::{
     CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse,
 };
 use super::record::record_version;
+use super::transaction::CommitCopy;
 use super::write::KeyWriteOutcome;
 use super::{RedisKeyService, UnacknowledgedWrites};
 use crate::coordinator::{Deadline, RedisKeyPolicy};
@@ -48,7 +49,15 @@ impl RedisKeyService {
             PartitionOwnerOperation::Commit(commit) => {
                 self.commit_transaction_as_owner(&namespace, &record_keys, commit, deadline).await
             }
+            PartitionOwnerOperation::StandBy { coordinator, commit } => {
+                self.commit_copies.lock().insert(
+                    commit.transaction_id,
+                    CommitCopy { coordinator, namespace, record_keys, commit, deadline },
+                );
+                Ok(PartitionOwnerResponse::Done)
+            }
             PartitionOwnerOperation::Abort { transaction_id } => {
+                self.commit_copies.lock().remove(&transaction_id);
                 self.key_locks.abort(&record_keys, transaction_id);
                 Ok(PartitionOwnerResponse::Done)
             }
@@ -76,13 +85,6 @@ impl RedisKeyService {
             keys.iter().map(|key| self.coordinator.engine.partition_for_key(key)).collect();
         partitions.dedup();
         partitions
-    }
-
-    fn try_lock(&self, key: Key, holder: LockHolder) -> LockOutcome {
-        let now = self.monotonic_now();
-        let region = self.replication.partition_owners_and_leases(now);
-        // Once the new set has its leases, the evicted node has lost its own, and starts no commit.
-        self.key_locks.try_acquire(key, holder, |node| region.has_leases(now) && !region.is_in_sync(node))
     }
 
     pub(super) fn ownership_term(&self) -> u64 {
@@ -151,7 +153,7 @@ impl RedisKeyService {
         let ownership_term = self.ownership_term();
         let holder = LockHolder { transaction_id, ownership_term, phase: LockPhase::Reading { coordinator } };
         for key in lock_guard.keys {
-            if !self.key_locks.acquire(*key, transaction_id, || self.try_lock(*key, holder)).await {
+            if !self.key_locks.acquire(*key, holder).await {
                 return Ok(PartitionOwnerResponse::NotOwner);
             }
         }
@@ -214,8 +216,10 @@ impl RedisKeyService {
         };
         let mut records = Vec::with_capacity(keys.len());
         for (key, expected) in keys.iter().zip(expected_versions) {
-            let lock = self
-                .try_lock(*key, LockHolder { transaction_id, ownership_term, phase: LockPhase::Committing });
+            let lock = self.key_locks.try_acquire(
+                *key,
+                LockHolder { transaction_id, ownership_term, phase: LockPhase::Committing },
+            );
             if lock == LockOutcome::Taken {
                 return Ok(PartitionOwnerResponse::Conflict);
             }

@@ -31,7 +31,12 @@ pub(super) enum PartitionOwnerOperation {
         priority: RequestPriority,
     },
     Commit(CommitRequest),
-    /// Releases the locks of a transaction.
+    /// Keeps a copy of a whole commit, to finish it if `coordinator` is evicted.
+    StandBy {
+        coordinator: ReplicaId,
+        commit: CommitRequest,
+    },
+    /// Releases the locks of a transaction, and the copy of its commit.
     Abort {
         transaction_id: u64,
     },

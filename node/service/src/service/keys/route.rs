@@ -31,10 +31,7 @@ impl RedisKeyService {
         }
         let router = &self.coordinator.router;
         let PartitionLocation::There(mut replicas) = router.locate_partition(partition) else { return owner };
-        let membership = router.membership();
-        let is_local = |replica: &ReplicaId| {
-            membership.nodes.get(replica).is_some_and(|node| node.region == router.local_region())
-        };
+        let is_local = |replica: &ReplicaId| self.is_in_this_region(*replica);
         // A node without leases may be the one that is partitioned, while the region's replicas keep serving.
         let now = self.monotonic_now();
         let region = self.replication.partition_owners_and_leases(now);
@@ -155,6 +152,10 @@ impl RedisKeyService {
         let expected = wire::ExpectedResponseKind::for_operation(&request.operation);
         let timeout = deadline.remaining_wait_time(&*self.coordinator.env.clock);
         let was_member = self.is_in_sync(replica);
+        // The owner may have been evicted while the transaction waited for another lock.
+        if !was_member && self.is_in_this_region(replica) {
+            return Ok(PartitionOwnerResponse::NotOwner);
+        }
         let sent =
             self.replication.send_redis_key_request(replica, wire::encode_request(request, timeout), timeout);
         let failed_over = async {
@@ -206,7 +207,19 @@ impl RedisKeyService {
         self.coordinator.env.spawn.spawn("keys.abort", Box::pin(abort));
     }
 
-    pub(super) fn is_in_sync(&self, replica: ReplicaId) -> bool {
+    pub(super) fn is_in_this_region(&self, replica: ReplicaId) -> bool {
+        let router = &self.coordinator.router;
+        router.membership().nodes.get(&replica).is_some_and(|node| node.region == router.local_region())
+    }
+
+    /// Returns the other members of the in-sync set.
+    pub(super) fn in_sync_neighbors(&self) -> Vec<ReplicaId> {
+        let router = &self.coordinator.router;
+        let is_neighbor = |node: &ReplicaId| *node != router.local_replica() && self.is_in_sync(*node);
+        router.membership().nodes.keys().copied().filter(is_neighbor).collect()
+    }
+
+    fn is_in_sync(&self, replica: ReplicaId) -> bool {
         self.replication.partition_owners_and_leases(self.monotonic_now()).is_in_sync(replica)
     }
 

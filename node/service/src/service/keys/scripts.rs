@@ -78,15 +78,12 @@ impl RedisKeyService {
     /// Returns the records of all responses. A neighbor that fails has none, because clients must expect `NOSCRIPT`
     /// after a failover in Redis too.
     async fn send_to_neighbors(&self, operation: PartitionOwnerOperation, deadline: Deadline) -> Vec<Bytes> {
-        let router = &self.coordinator.router;
-        let mut neighbors: Vec<_> = router.membership().nodes.keys().copied().collect();
-        neighbors.retain(|node| *node != router.local_replica() && self.is_in_sync(*node));
         let request = PartitionOwnerRequest { namespace: Arc::default(), record_keys: Vec::new(), operation };
         let send = |node| self.send_to_partition_owner(PartitionOwner::Peer(node), request.clone(), deadline);
         let records = |response| match response {
             Ok(PartitionOwnerResponse::Records(records)) => records,
             _ => Vec::new(),
         };
-        join_all(neighbors.into_iter().map(send)).await.into_iter().flat_map(records).collect()
+        join_all(self.in_sync_neighbors().into_iter().map(send)).await.into_iter().flat_map(records).collect()
     }
 }

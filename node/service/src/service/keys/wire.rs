@@ -65,6 +65,7 @@ impl ExpectedResponseKind {
             PartitionOwnerOperation::Read { .. } | PartitionOwnerOperation::FetchScripts(_) => Self::Records,
             PartitionOwnerOperation::Commit(_)
             | PartitionOwnerOperation::Abort { .. }
+            | PartitionOwnerOperation::StandBy { .. }
             | PartitionOwnerOperation::FlushScripts => Self::SuccessWithoutData,
             PartitionOwnerOperation::Scan { .. } => Self::ScanPage,
         }
@@ -93,23 +94,11 @@ pub(super) fn encode_request(request: PartitionOwnerRequest, timeout: Duration) 
         PartitionOwnerOperation::Abort { transaction_id } => {
             Kind::Commit(pb::CommitKeys { transaction: transaction_id, is_abort: true, ..Default::default() })
         }
-        PartitionOwnerOperation::Commit(CommitRequest {
-            transaction_id,
-            expected_versions,
-            writes,
-            moved_logins,
-            is_part_of_multi_request_commit,
-        }) => {
-            let writes = writes.into_iter().map(encode_write).collect();
-            Kind::Commit(pb::CommitKeys {
-                transaction: transaction_id,
-                versions: expected_versions,
-                writes,
-                is_decided: is_part_of_multi_request_commit,
-                is_abort: false,
-                moved_logins: moved_logins.into_iter().map(encode_moved_login).collect(),
-            })
-        }
+        PartitionOwnerOperation::Commit(commit) => Kind::Commit(encode_commit(commit)),
+        PartitionOwnerOperation::StandBy { coordinator, commit } => Kind::StandBy(pb::StandBy {
+            coordinator_replica_id: coordinator.0.into(),
+            commit: Some(encode_commit(commit)),
+        }),
         PartitionOwnerOperation::Scan { partition, records_max, include_key_names } => {
             let records_max = u32::try_from(records_max).unwrap_or(u32::MAX);
             Kind::Scan(pb::ScanKeys {
@@ -147,26 +136,13 @@ fn decode_request(request: pb::KeyRequest) -> Option<PartitionOwnerRequest> {
         Kind::Commit(commit) if commit.is_abort => {
             PartitionOwnerOperation::Abort { transaction_id: commit.transaction }
         }
-        Kind::Commit(commit) if commit.versions.len() != record_keys.len() => return None,
-        Kind::Commit(pb::CommitKeys {
-            transaction: transaction_id,
-            versions: expected_versions,
-            writes,
-            is_decided: is_part_of_multi_request_commit,
-            moved_logins,
-            ..
-        }) => {
-            let moved_logins = moved_logins.iter().map(decode_moved_login).collect::<Option<_>>()?;
-            let writes =
-                writes.into_iter().map(|write| decode_write(write, &namespace)).collect::<Option<_>>()?;
-            PartitionOwnerOperation::Commit(CommitRequest {
-                transaction_id,
-                expected_versions,
-                writes,
-                moved_logins,
-                is_part_of_multi_request_commit,
-            })
+        Kind::Commit(commit) => {
+            PartitionOwnerOperation::Commit(decode_commit(commit, &namespace, record_keys.len())?)
         }
+        Kind::StandBy(pb::StandBy { coordinator_replica_id, commit }) => PartitionOwnerOperation::StandBy {
+            coordinator: ReplicaId(coordinator_replica_id.try_into().ok()?),
+            commit: decode_commit(commit?, &namespace, record_keys.len())?,
+        },
         Kind::Scan(pb::ScanKeys { partition, records_max, wants_names: include_key_names }) => {
             let partition = Partition(partition.try_into().ok()?);
             PartitionOwnerOperation::Scan {
@@ -177,6 +153,31 @@ fn decode_request(request: pb::KeyRequest) -> Option<PartitionOwnerRequest> {
         }
     };
     Some(PartitionOwnerRequest { namespace, record_keys, operation })
+}
+
+fn encode_commit(commit: CommitRequest) -> pb::CommitKeys {
+    pb::CommitKeys {
+        transaction: commit.transaction_id,
+        versions: commit.expected_versions,
+        writes: commit.writes.into_iter().map(encode_write).collect(),
+        is_decided: commit.is_part_of_multi_request_commit,
+        is_abort: false,
+        moved_logins: commit.moved_logins.into_iter().map(encode_moved_login).collect(),
+    }
+}
+
+fn decode_commit(commit: pb::CommitKeys, namespace: &Arc<str>, key_count: usize) -> Option<CommitRequest> {
+    if commit.versions.len() != key_count {
+        return None;
+    }
+    let decode = |write| decode_write(write, namespace).filter(|(index, _)| *index < key_count);
+    Some(CommitRequest {
+        transaction_id: commit.transaction,
+        expected_versions: commit.versions,
+        writes: commit.writes.into_iter().map(decode).collect::<Option<_>>()?,
+        moved_logins: commit.moved_logins.iter().map(decode_moved_login).collect::<Option<_>>()?,
+        is_part_of_multi_request_commit: commit.is_decided,
+    })
 }
 
 fn decode_key(bytes: &Bytes) -> Option<Key> {

@@ -1,7 +1,7 @@
 //! Sends a transaction's writes to their owners.
 //!
-//! With several owners, the deletes wait until the other writes are acknowledged. A failure can then leave a renamed
-//! key under both names, but never under neither.
+//! With several owners, the deletes wait until the other writes are acknowledged. Even a commit that cannot
+//! be finished then loses no renamed key.
 
 use std::collections::BTreeMap;
 
@@ -48,12 +48,20 @@ impl Transaction<'_> {
                 write,
             )?);
         }
+        let standby =
+            if writes.len() > 1 { Box::pin(self.appoint_standby(&writes, &moved)).await } else { None };
         let [first, mut last] = self.split_into_phases(writes.into_iter().collect(), &moved);
-        let outcome = if first.is_empty() && last.len() == 1 {
+        let outcome = if standby.is_some() && self.may_have_lost_locks() {
+            Ok(PartitionOwnerResponse::NotOwner)
+        } else if first.is_empty() && last.len() == 1 {
             self.send_only_part(last.remove(0)).await
         } else {
             Box::pin(self.send_phases([first, last])).await
         };
+        // After an error, this node may be the one that is failing.
+        if let Some(standby) = standby.filter(|_| outcome.is_ok()) {
+            self.service.abort_transaction(standby, Vec::new(), self.id);
+        }
         if matches!(outcome, Ok(PartitionOwnerResponse::Done)) {
             // The commits have released the locks.
             self.locked_keys.clear();
@@ -120,13 +128,27 @@ impl Transaction<'_> {
 
     /// Commits a transaction at its only owner. A rejection changes nothing, so the transaction can restart.
     async fn send_only_part(&self, (owner, request): Part) -> Result<PartitionOwnerResponse, Failure> {
-        let logout = (self.priority == RequestPriority::Logout).then(|| request.clone());
-        match (self.service.send_to_partition_owner(owner, request, self.deadline).await, logout) {
-            (Err(failure), Some(request)) if failure.reason() != Reason::ConsistencyNotReached => {
+        let is_logout = self.priority == RequestPriority::Logout;
+        let copy = (is_logout || request.record_keys.len() > 1).then(|| request.clone());
+        match (self.service.send_to_partition_owner(owner, request, self.deadline).await, copy) {
+            (Err(failure), _) if failure.reason() == Reason::ConsistencyNotReached => Err(failure),
+            (Err(failure), Some(request)) if is_logout => {
                 Box::pin(self.resume_part((owner, request), Some(failure)))
                     .await
                     .map_err(|part| part.failure)?;
                 Ok(PartitionOwnerResponse::Done)
+            }
+            (
+                Err(failure),
+                Some(PartitionOwnerRequest {
+                    record_keys,
+                    operation: PartitionOwnerOperation::Commit(commit),
+                    ..
+                }),
+            ) => {
+                // The owner may have replicated only some of the writes.
+                Box::pin(self.finish_if_partial(&record_keys, &commit)).await;
+                Err(failure)
             }
             (outcome, _) => outcome,
         }
@@ -158,7 +180,7 @@ impl Transaction<'_> {
 }
 
 /// Estimates the encoded size of a write, in bytes.
-fn estimate_write_bytes(write: &RedisKeyWrite) -> usize {
+pub(super) fn estimate_write_bytes(write: &RedisKeyWrite) -> usize {
     let changes = &write.changes;
     let set = changes.set_attributes.iter().map(|(name, value)| name.len() + value.bytes.len());
     let removed = changes.remove_attributes.iter().map(|name| name.len());

@@ -9,6 +9,7 @@
 
 mod commit;
 mod resume;
+mod standby;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use sojourn_model::session::{Key, RedisKeyGeneration, SessionView};
 use sojourn_replication::PartitionOwner;
 use tokio::sync::SemaphorePermit;
 
+pub(super) use self::standby::CommitCopy;
 use super::accounting::method_of_failed_request;
 use super::key_state::TransactionKeyState;
 use super::locks::LOCK_TTL;
@@ -72,6 +74,8 @@ struct Transaction<'a> {
     deadline: Deadline,
     priority: RequestPriority,
     id: u64,
+    /// This node's term before the keys were locked. An eviction changes it.
+    ownership_term: u64,
     key_states: Vec<TransactionKeyState>,
     /// The keys that this transaction has asked to lock, grouped by the node that manages their locks. The
     /// locks are released when the transaction is dropped.
@@ -100,17 +104,8 @@ impl RedisKeyService {
         let execute = async {
             let _limit = permit.caller().acquire_concurrent_request_permit(permit.priority())?;
             let transact = |deadline| async move {
-                let namespace = permit.namespace().into();
-                let mut transaction = Transaction {
-                    service: self,
-                    namespace,
-                    deadline,
-                    priority: permit.priority(),
-                    id: 0,
-                    key_states: Vec::new(),
-                    locked_keys: Vec::new(),
-                    memory_permits: Vec::new(),
-                };
+                let mut transaction =
+                    Transaction::new(self, permit.namespace().into(), permit.priority(), deadline);
                 transaction.add_keys(names)?;
                 transaction.run_until_committed(permit, access, handler).await
             };
@@ -123,7 +118,26 @@ impl RedisKeyService {
     }
 }
 
-impl Transaction<'_> {
+impl<'a> Transaction<'a> {
+    fn new(
+        service: &'a Arc<RedisKeyService>,
+        namespace: Arc<str>,
+        priority: RequestPriority,
+        deadline: Deadline,
+    ) -> Self {
+        Self {
+            service,
+            namespace,
+            deadline,
+            priority,
+            id: 0,
+            ownership_term: 0,
+            key_states: Vec::new(),
+            locked_keys: Vec::new(),
+            memory_permits: Vec::new(),
+        }
+    }
+
     fn new_id(&self) -> u64 {
         self.service.coordinator.env.rng.with(|rng| rng.random_range(1..=u64::MAX))
     }
@@ -167,7 +181,7 @@ impl Transaction<'_> {
             // release its locks.
             self.release_locks();
             self.id = self.new_id();
-            let ownership_term = service.ownership_term();
+            self.ownership_term = service.ownership_term();
             let Some(locked_at) = self.read_and_lock_keys(&mut access, attempt).await? else {
                 self.release_locks();
                 service.wait_before_retry(self.deadline).await?;
@@ -208,7 +222,7 @@ impl Transaction<'_> {
                     self.add_keys(names)?;
                 }
                 // Without all locks, the records may not be one snapshot, and a commit could be applied only in part.
-                CommandHandlerOutcome::Commit(_) if self.may_have_lost_locks(ownership_term) => {
+                CommandHandlerOutcome::Commit(_) if self.may_have_lost_locks() => {
                     self.release_locks();
                     service.wait_before_retry(self.deadline).await?;
                 }
@@ -241,7 +255,7 @@ impl Transaction<'_> {
     }
 
     /// Returns whether locks at several owners may have ended through a failover. A single owner checks its own.
-    fn may_have_lost_locks(&self, ownership_term: u64) -> bool {
+    fn may_have_lost_locks(&self) -> bool {
         if self.locked_keys.len() < 2 {
             return false;
         }
@@ -252,7 +266,7 @@ impl Transaction<'_> {
             owner != slot.owner && owner != PartitionOwner::Unowned
         };
         !region.has_leases(now)
-            || region.ownership_term() != ownership_term
+            || region.ownership_term() != self.ownership_term
             || self.key_states.iter().any(has_new_owner)
     }
 
@@ -312,7 +326,8 @@ impl Transaction<'_> {
             // or is canceled.
             self.locked_keys
                 .push((owner, indexes.iter().map(|index| self.key_states[*index].record_key).collect()));
-            let is_neighbor = matches!(owner, PartitionOwner::Peer(replica) if service.is_in_sync(replica));
+            let is_neighbor =
+                matches!(owner, PartitionOwner::Peer(replica) if service.is_in_this_region(replica));
             let mut remaining = &indexes[..];
             while !remaining.is_empty() {
                 let operation = PartitionOwnerOperation::Read {

@@ -1,4 +1,4 @@
-//! Finishes a commit whose owner has rejected it or failed, if it is a logout or other owners have their parts.
+//! Finishes a commit whose owner has rejected it or failed, if it is a logout or may be applied in part.
 //!
 //! Each write goes to its key's current owner, and only while the record shows that the write has not been applied.
 
@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures::future::join_all;
-use sojourn_base::status::Failure;
+use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::{Changes, RedisKeyWrite};
 use sojourn_model::session::view::SessionFieldView;
 use sojourn_model::session::{Key, SessionView};
+use sojourn_replication::PartitionOwner;
 
 use super::Transaction;
 use super::commit::Part;
@@ -60,27 +61,60 @@ impl Transaction<'_> {
         // A failed owner's copy of the writes may still arrive. Only a second delete cannot change a later result.
         let only_deletes =
             !commit.writes.is_empty() && commit.writes.iter().all(|(_, write)| is_delete(write));
-        let mut worst =
+        let best =
             if interruption.is_none() || only_deletes { Resumption::Exact } else { Resumption::InEffect };
-        for writes in commit.writes.chunks(CONCURRENT_KEYS_MAX) {
-            let resends = writes.iter().map(|(index, write)| {
-                self.resend_write(
-                    request.record_keys[*index],
-                    commit.expected_versions[*index],
-                    write,
-                    &commit.moved_logins,
-                )
-            });
-            // The error of a resend would claim that nothing was changed.
-            let outcomes =
-                join_all(resends).await.into_iter().map(|result| result.unwrap_or(Resumption::Abandoned));
-            worst = outcomes.fold(worst, Ord::max);
-        }
+        let worst = self.resend_writes(&request.record_keys, commit, &commit.writes).await.max(best);
         if worst == Resumption::Exact {
             return Ok(());
         }
         let failure = interruption.unwrap_or_else(owner_changed_mid_write_error);
         Err(PartFailure { failure, is_applied: worst == Resumption::InEffect })
+    }
+
+    /// Finishes a commit if the region has some of its writes, and nobody has changed the other keys.
+    pub(super) async fn finish_if_partial(&self, keys: &[Key], commit: &CommitRequest) {
+        let mut missing = Vec::new();
+        for (index, write) in &commit.writes {
+            match self.read_at_owner(keys[*index]).await {
+                Ok((_, record)) if record_version(&record) == commit.expected_versions[*index] => {
+                    missing.push((*index, write.clone()))
+                }
+                Ok((_, record)) if self.is_in_effect(write, &record).unwrap_or(false) => {}
+                _ => return,
+            }
+        }
+        if missing.len() == commit.writes.len() {
+            return;
+        }
+        let (deletes, others): (Vec<_>, Vec<_>) =
+            missing.into_iter().partition(|(_, write)| is_delete(write));
+        if self.resend_writes(keys, commit, &others).await != Resumption::Abandoned {
+            self.resend_writes(keys, commit, &deletes).await;
+        }
+    }
+
+    /// Resends some of a commit's writes, and returns the worst outcome.
+    async fn resend_writes(
+        &self,
+        keys: &[Key],
+        commit: &CommitRequest,
+        writes: &[(usize, RedisKeyWrite)],
+    ) -> Resumption {
+        let mut worst = Resumption::Exact;
+        for writes in writes.chunks(CONCURRENT_KEYS_MAX) {
+            let resends = writes.iter().map(|(index, write)| {
+                self.resend_write(keys[*index], commit.expected_versions[*index], write, &commit.moved_logins)
+            });
+            for result in join_all(resends).await {
+                worst = worst.max(match result {
+                    Ok(outcome) => outcome,
+                    Err(failure) if failure.reason() == Reason::ConsistencyNotReached => Resumption::InEffect,
+                    // The error itself could claim that nothing was changed.
+                    Err(_) => Resumption::Abandoned,
+                });
+            }
+        }
+        worst
     }
 
     async fn resend_write(
@@ -93,14 +127,17 @@ impl Transaction<'_> {
         let service = self.service;
         let is_logout = self.priority == RequestPriority::Logout;
         let mut conflicts = 0;
-        for attempt in 0.. {
-            let record =
-                service.read_record(&self.namespace, key, false, self.priority, self.deadline).await?;
+        loop {
+            let (owner, record) = self.read_at_owner(key).await?;
             let version = record_version(&record);
-            if version != read_version
-                && let Some(outcome) = self.judge_changed_record(&record, write)?
-            {
-                return Ok(outcome);
+            if version != read_version {
+                if self.is_in_effect(write, &record)? {
+                    return Ok(Resumption::InEffect);
+                }
+                // A logout does not depend on the content. Anything else would overwrite another client's write.
+                if !is_logout {
+                    break;
+                }
             }
             drop(record);
             // With a new ID, the lock and the version check keep this apart from the first request, which may be running.
@@ -116,7 +153,7 @@ impl Transaction<'_> {
                 record_keys: vec![key],
                 operation,
             };
-            let owner = service.partition_owner(service.coordinator.engine.partition_for_key(&key), attempt);
+
             match service.send_to_partition_owner(owner, request, self.deadline).await? {
                 PartitionOwnerResponse::Done if version == read_version => return Ok(Resumption::Exact),
                 PartitionOwnerResponse::Done => return Ok(Resumption::InEffect),
@@ -131,23 +168,39 @@ impl Transaction<'_> {
         Ok(Resumption::Abandoned)
     }
 
-    /// Returns `None` if `write` must be applied although the record has changed since it was read.
-    fn judge_changed_record(
-        &self,
-        record: &Bytes,
-        write: &RedisKeyWrite,
-    ) -> Result<Option<Resumption>, Failure> {
-        let view = SessionView::open(record, &self.service.coordinator.decode_limits)?;
-        let is_in_effect = if is_delete(write) {
-            view.has_ended() || view.redis_key_generation().was_deleted_since(write.observed_generation)
-        } else {
-            !view.has_ended() && contains_changes(view, &write.changes)?
+    /// Waits for an owner that responds. Until a failed one is replaced, replicas may have different parts of its writes.
+    async fn read_at_owner(&self, key: Key) -> Result<(PartitionOwner, Bytes), Failure> {
+        let service = self.service;
+        let operation = PartitionOwnerOperation::Read {
+            transaction_id: 0,
+            coordinator: None,
+            needs_cross_region_lookup: false,
+            priority: self.priority,
         };
-        Ok(match is_in_effect {
-            true => Some(Resumption::InEffect),
-            // A logout does not depend on the content. Anything else would overwrite another client's write.
-            false => (self.priority != RequestPriority::Logout).then_some(Resumption::Abandoned),
-        })
+        let request =
+            PartitionOwnerRequest { namespace: self.namespace.clone(), record_keys: vec![key], operation };
+        let mut attempt = 0;
+        loop {
+            let owner = service.partition_owner(service.coordinator.engine.partition_for_key(&key), attempt);
+            let response = service.send_to_partition_owner(owner, request.clone(), self.deadline).await?;
+            if let PartitionOwnerResponse::Records(mut records) = response
+                && let Some(record) = records.pop()
+            {
+                return Ok((owner, record));
+            }
+            service.wait_before_retry(self.deadline).await?;
+            attempt += 1;
+        }
+    }
+
+    fn is_in_effect(&self, write: &RedisKeyWrite, record: &Bytes) -> Result<bool, Failure> {
+        let view = SessionView::open(record, &self.service.coordinator.decode_limits)?;
+        if is_delete(write) {
+            return Ok(
+                view.has_ended() || view.redis_key_generation().was_deleted_since(write.observed_generation)
+            );
+        }
+        Ok(!view.has_ended() && contains_changes(view, &write.changes)?)
     }
 }
 

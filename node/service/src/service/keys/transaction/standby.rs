@@ -1,0 +1,109 @@
+//! Cleans up after the transactions of an evicted node.
+//!
+//! Before a node commits several writes, it gives a copy of them to one neighbor, its *standby*. If the node is evicted,
+//! the owners release its locks, and the standby finishes the commit.
+
+use std::sync::Arc;
+
+use sojourn_model::command::RedisKeyWrite;
+use sojourn_model::session::{Key, ReplicaId};
+use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner};
+
+use super::Transaction;
+use super::commit::estimate_write_bytes;
+use crate::coordinator::{Deadline, RequestPriority};
+use crate::service::keys::RedisKeyService;
+use crate::service::keys::moved_logins::MovedLogins;
+use crate::service::keys::owner_messages::{CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest};
+use crate::service::keys::record::record_version;
+
+/// A commit that another node has announced, and has not reported as finished.
+pub(in crate::service::keys) struct CommitCopy {
+    pub(in crate::service::keys) coordinator: ReplicaId,
+    pub(in crate::service::keys) namespace: Arc<str>,
+    pub(in crate::service::keys) record_keys: Vec<Key>,
+    pub(in crate::service::keys) commit: CommitRequest,
+    pub(in crate::service::keys) deadline: Deadline,
+}
+
+impl Transaction<'_> {
+    /// Sends a copy of the commit to a neighbor, if there is one and the copy fits into a message.
+    pub(super) async fn appoint_standby(
+        &self,
+        writes: &[(usize, RedisKeyWrite)],
+        moved: &MovedLogins,
+    ) -> Option<PartitionOwner> {
+        let sizes = || writes.iter().map(|(_, write)| estimate_write_bytes(write));
+        if sizes().sum::<usize>() - sizes().max()? > GRPC_MESSAGE_TARGET_BYTES {
+            return None;
+        }
+        let neighbors = self.service.in_sync_neighbors();
+        let standby = PartitionOwner::Peer(neighbors[(self.id as usize).checked_rem(neighbors.len())?]);
+        let slots = || writes.iter().map(|(index, _)| &self.key_states[*index]);
+        let commit = CommitRequest {
+            transaction_id: self.id,
+            expected_versions: slots().map(|slot| record_version(&slot.encoded_record)).collect(),
+            writes: writes.iter().map(|(_, write)| write.clone()).enumerate().collect(),
+            moved_logins: moved.clone(),
+            is_part_of_multi_request_commit: false,
+        };
+        let coordinator = self.service.coordinator.router.local_replica();
+        let request = PartitionOwnerRequest {
+            namespace: self.namespace.clone(),
+            record_keys: slots().map(|slot| slot.record_key).collect(),
+            operation: PartitionOwnerOperation::StandBy { coordinator, commit },
+        };
+        // A neighbor that has failed, or that runs release 08c6f67b, must not stop the commit.
+        drop(self.service.send_to_partition_owner(standby, request, self.deadline).await);
+        Some(standby)
+    }
+}
+
+impl RedisKeyService {
+    pub(in crate::service::keys) fn spawn_eviction_watch(self: &Arc<Self>) {
+        let service = Arc::downgrade(self);
+        let mut status = self.replication.watch_in_sync_status();
+        let watch = async move {
+            while status.changed().await.is_ok()
+                && let Some(service) = service.upgrade()
+            {
+                let members = status.borrow_and_update().member_replica_ids.clone();
+                service.clean_up_after(|node| !members.contains(&node.0.into()));
+            }
+        };
+        self.coordinator.env.spawn.spawn_worker_until(
+            "keys.evictions",
+            &self.coordinator.shutdown_token,
+            watch,
+        );
+    }
+
+    pub(in crate::service::keys) fn remove_expired_commit_copies(&self) {
+        self.commit_copies
+            .lock()
+            .retain(|_, copy| !copy.deadline.remaining(&*self.coordinator.env.clock).is_zero());
+    }
+
+    fn clean_up_after(self: &Arc<Self>, is_evicted: impl Fn(ReplicaId) -> bool) {
+        self.key_locks.release_evicted(&is_evicted);
+        self.remove_expired_commit_copies();
+        let mut copies = self.commit_copies.lock();
+        let (orphans, others) =
+            std::mem::take(&mut *copies).into_iter().partition(|(_, copy)| is_evicted(copy.coordinator));
+        *copies = others;
+        for copy in orphans.into_values() {
+            let service = self.clone();
+            let finish = async move {
+                let run = async |deadline| {
+                    let transaction =
+                        Transaction::new(&service, copy.namespace, RequestPriority::Normal, deadline);
+                    transaction.finish_if_partial(&copy.record_keys, &copy.commit).await;
+                    Ok(())
+                };
+                // This fails only if this node is in trouble too. The client already has an unknown outcome.
+                drop(service.coordinator.run_with_in_flight_slot(None, run).await);
+            };
+            self.coordinator.env.spawn.spawn("keys.standby", Box::pin(finish));
+        }
+    }
+}
