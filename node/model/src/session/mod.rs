@@ -20,6 +20,8 @@ pub mod hlc;
 #[doc(hidden)]
 pub mod identity;
 pub mod key;
+#[doc(hidden)]
+pub mod late_delete;
 #[cfg(test)]
 mod laws;
 pub mod limits;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use sojourn_base::env::Environment;
+use sojourn_model::session::late_delete::ServingMajority;
 use sojourn_model::session::{DecodeLimits, Hlc, Key, Partition};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -62,6 +63,7 @@ pub(super) struct EngineShared {
     /// The number of replicated states whose content was dropped because it belonged to another user.
     pub(super) foreign_write_count: AtomicU64,
     pub(super) displaced_records: Mutex<DisplacedRecords>,
+    pub(super) serving_majority: Mutex<ServingMajority>,
     pub(super) tombstone_collection_until_ms: AtomicU64,
     pub(super) logouts_applied_until_ms: AtomicU64,
     pub(super) redated_record_count: AtomicU64,

@@ -85,6 +85,7 @@ impl Engine {
             ending_queue: Arc::default(),
             foreign_write_count: AtomicU64::new(0),
             displaced_records: Mutex::new(DisplacedRecords::load(&*store)?),
+            serving_majority: Mutex::default(),
             tombstone_collection_until_ms: AtomicU64::new(u64::MAX),
             logouts_applied_until_ms: AtomicU64::new(0),
             redated_record_count: AtomicU64::new(0),

@@ -1,9 +1,11 @@
-//! Writes a live Redis key into the generation that has displaced it. The rules are in the model's `carry_over`.
+//! Writes a live Redis key into the generation that has displaced it. The rules are in the model's `carry_over` and
+//! `late_delete`.
 
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use sojourn_model::session::carry_over::{CarryOver, carry_over, has_replaced_copy, is_displaced_while_live};
+use sojourn_model::session::late_delete::{ServingMajority, restore_after_late_delete};
 use sojourn_model::session::{CreationMetadata, Key, Session, SessionView};
 
 use super::merge::MergeOutcome;
@@ -13,6 +15,12 @@ use crate::engine::shared::EngineShared;
 use crate::engine::{Engine, EngineError};
 
 impl Engine {
+    /// Unstable. Sets the majority that this node is a member of, or an empty one.
+    #[doc(hidden)]
+    pub fn set_serving_majority(&self, majority: ServingMajority) {
+        *self.shared.serving_majority.lock() = majority;
+    }
+
     /// Unstable. Returns how often this node has dropped Redis content that it could not carry into a new generation.
     #[doc(hidden)]
     #[must_use]
@@ -68,8 +76,13 @@ impl EngineShared {
         before: &Bytes,
         after: &Bytes,
     ) -> Result<(), EngineError> {
-        let Some(displaced) = self.track_displaced_record(key, before, after)? else { return Ok(()) };
-        match carry_over(self.decode_stored_session(&displaced)?, &self.decode_stored_session(after)?) {
+        let outcome = match self.track_displaced_record(key, before, after)? {
+            Some(displaced) => {
+                carry_over(self.decode_stored_session(&displaced)?, &self.decode_stored_session(after)?)
+            }
+            None => self.check_for_late_delete(before, after)?,
+        };
+        match outcome {
             CarryOver::Nothing => {}
             CarryOver::OtherUser => {
                 self.foreign_write_count.fetch_add(1, Ordering::Relaxed);
@@ -84,5 +97,15 @@ impl EngineShared {
             }
         }
         Ok(())
+    }
+
+    fn check_for_late_delete(&self, before: &Bytes, after: &Bytes) -> Result<CarryOver, EngineError> {
+        if self.serving_majority.lock().evicted.is_empty() {
+            return Ok(CarryOver::Nothing);
+        }
+        let copy = self.decode_stored_session(before)?;
+        let successor = self.decode_stored_session(after)?;
+        let restored = restore_after_late_delete(copy, &successor, &self.serving_majority.lock());
+        Ok(restored.map_or(CarryOver::Nothing, |state| CarryOver::Write(Box::new(state))))
     }
 }

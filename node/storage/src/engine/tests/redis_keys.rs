@@ -5,8 +5,9 @@ use sojourn_model::command::{
     NewRedisKeyProperties, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite, TtlChange,
 };
 use sojourn_model::session::carry_over::recreate_as_rewrite;
+use sojourn_model::session::late_delete::ServingMajority;
 use sojourn_model::session::retention::UNLIMITED_TIMEOUT_MS;
-use sojourn_model::session::{AuthState, RedisKeyGeneration, SessionValidity};
+use sojourn_model::session::{AuthState, RedisKeyGeneration, ReplicaId, SessionValidity};
 
 use super::*;
 
@@ -291,4 +292,40 @@ async fn key_that_was_flushed_and_has_expired_is_not_carried_over() {
     heal(&regions, &SharedRng::from_seed(1)).await;
     assert_eq!(eu.fields().await, ["new"]);
     assert_eq!(regions.map(|region| region.engine.abandoned_carry_over_count()), [1, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_delete_of_an_evicted_node_erases_no_later_write() {
+    for seed in 0..40 {
+        let case = ["deleted", "recreated", "other region", "logged in", "not written"][seed % 5];
+        let nodes = [1, 2, 3].map(Region::new);
+        let [evicted, owner, replica] = &nodes;
+        let login = AuthState { principal: "ada".into(), level: 1, ..AuthState::default() };
+        evicted
+            .set(
+                Changes { set_auth: (case == "logged in").then_some(login), ..field("value", "first") },
+                DAY_MS,
+            )
+            .await;
+        for member in [owner, replica] {
+            member.receive_log(evicted).await;
+            member.engine.set_serving_majority(ServingMajority {
+                members: [2, 3].map(ReplicaId).into(),
+                evicted: [ReplicaId(if case == "other region" { 4 } else { 1 })].into(),
+            });
+        }
+        evicted.at(10).delete().await;
+        if case == "recreated" {
+            evicted.set(field("value", "unacknowledged"), DAY_MS).await;
+        }
+        if case != "not written" {
+            owner.at(20).set(field("value", "second"), DAY_MS).await;
+            replica.at(20).receive_log(owner).await;
+            replica.receive_log(evicted).await;
+            owner.at(30).set(field("value", "third"), DAY_MS).await;
+        }
+        heal(&nodes, &SharedRng::from_seed(seed as u64)).await;
+        let expected = matches!(case, "deleted" | "recreated").then(|| Bytes::from("third"));
+        assert_eq!(read_attribute(&owner.engine, 1, "value").await, expected, "{case}, seed {seed}");
+    }
 }
