@@ -60,6 +60,15 @@ pub(super) fn find_excluded_nodes(network: &ClusterConnectivity<'_>) -> Vec<Find
     findings
 }
 
+/// Returns the nodes that are excluded for a failed disk, which also closes their links.
+pub(super) fn nodes_with_failed_disks(views: &[NodeStatusView]) -> Vec<&str> {
+    let excluded = in_sync_sets(views).into_values().flat_map(|set| &set.excluded);
+    excluded
+        .filter(|node| node.fault() == NodeFault::Disk)
+        .filter_map(|node| Some(&*find_node(views, node.replica_id)?.node.name))
+        .collect()
+}
+
 /// Finds a node through its peers' statuses, because the node itself may not have responded.
 fn find_node(views: &[NodeStatusView], replica_id: u32) -> Option<&NodeStatusView> {
     let mut peers = views.iter().flat_map(|view| &view.status).flat_map(|status| &status.peers);

@@ -5,7 +5,7 @@ use sojourn_toolkit::cluster::NodeStatusView;
 
 use super::connectivity::ClusterConnectivity;
 use super::finding::{Finding, ProblemKind, format_truncated_list};
-use super::in_sync::describe_outage;
+use super::in_sync::{describe_outage, nodes_with_failed_disks};
 
 pub(super) fn find_network_problems(network: &ClusterConnectivity<'_>) -> Vec<Finding> {
     let mut findings = find_unresponsive_nodes(network);
@@ -95,12 +95,13 @@ fn find_network_partitions(network: &ClusterConnectivity<'_>) -> Vec<Finding> {
                 .with_remedy(CONNECTIVITY_REMEDY_TEXT),
         );
     }
+    let failed = nodes_with_failed_disks(network.node_views);
     for ((first, second), links) in network.links_by_region_pair() {
         // Regions on different sides are already covered by the finding above.
         let Some(side) = sides.iter().find(|side| side.contains(first) && side.contains(second)) else {
             continue;
         };
-        if links.down_links.is_empty() {
+        if links.down_links.iter().all(|(from, to)| failed.contains(from) || failed.contains(to)) {
             continue;
         }
         let finding = if links.up_link_count == 0 && first != second {

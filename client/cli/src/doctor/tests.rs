@@ -174,3 +174,14 @@ fn reports_whether_the_remaining_nodes_serve() {
         assert!(finding.user_impact.starts_with(effect), "{finding:?}");
     }
 }
+
+#[test]
+fn does_not_blame_the_network_for_a_failed_disk() {
+    let mut views = cluster_views(&[], &[("ap-1", "ap-2")]);
+    assert_eq!(causes(&views), [ProblemKind::LinksDown]);
+    let status = views[0].status.as_mut().unwrap();
+    status.peers[0].replica_id = 2;
+    let excluded = vec![ExcludedNode { replica_id: 2, fault: NodeFault::Disk.into() }];
+    status.in_sync = Some(InSyncStatus { state: InSyncState::Member.into(), excluded, ..Default::default() });
+    assert_eq!(causes(&views), [ProblemKind::NodeExcluded]);
+}

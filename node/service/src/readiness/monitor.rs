@@ -7,8 +7,9 @@ use parking_lot::Mutex;
 use sojourn_base::security::NodeTls;
 use sojourn_membership::NodeState;
 use sojourn_model::session::ReplicaId;
-use sojourn_proto::cluster::v1::{ExcludedNode, InSyncState, InSyncStatus};
+use sojourn_proto::cluster::v1::{ExcludedNode, InSyncState, InSyncStatus, NodeFault};
 use sojourn_replication::Replication;
+use sojourn_storage::engine::EngineError;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -150,6 +151,7 @@ impl ReadinessMonitor {
         // whenever such a worker is.
         let worker = self.coordinator.env.spawn.failed_worker();
         match self.coordinator.engine.check_writable() {
+            Err(EngineError::NotReady { detail }) => Some(Problem::DiskFailed(detail)),
             Err(error) => Some(Problem::DiskFailed(error.to_string())),
             Ok(()) => worker.map(Problem::WorkerStopped),
         }
@@ -157,6 +159,10 @@ impl ReadinessMonitor {
 
     fn find_sync_problem(&self, in_sync: &InSyncStatus) -> Option<Problem> {
         match in_sync.state() {
+            // A failed disk closes the links, and serving alone would be no remedy.
+            InSyncState::NoMajority if self.coordinator.engine.check_writable().is_err() => {
+                Some(Problem::Excluded(NodeFault::Disk))
+            }
             InSyncState::NoMajority => Some(Problem::NoMajority),
             InSyncState::Excluded | InSyncState::Unspecified => {
                 let me = u32::from(self.coordinator.router.local_replica().0);
