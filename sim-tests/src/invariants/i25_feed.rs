@@ -26,7 +26,8 @@ pub(crate) struct ChangeFeedInvariant {
 /// The events that one region's change feed has reported so far.
 #[derive(Default)]
 struct FeedHistory {
-    reported_writes: BTreeSet<FeedWriteId>,
+    /// With their partitions, because a retried `Create` can create a second session in the same millisecond.
+    reported_writes: BTreeSet<(u32, FeedWriteId)>,
     operation_indexes_seen_in_feed: BTreeSet<usize>,
     revoked_sessions: BTreeSet<SessionId>,
     /// When the change feed last warned its client that some writes were missing from the feed, in
@@ -100,7 +101,7 @@ impl ChangeFeedInvariant {
                     self.partitions_by_session.insert(planned.session, partition);
                 }
                 feed.operation_indexes_seen_in_feed.insert(operation_index);
-                if !feed.reported_writes.insert((operation_index, replica_id, at_ms)) {
+                if !feed.reported_writes.insert((partition, (operation_index, replica_id, at_ms))) {
                     return Err(format!(
                         "the change feed of region {region} reported the write of request {operation_index} at \
                          replica {replica_id} twice"
