@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
+from itertools import cycle
 from pathlib import Path
 
 import pytest
@@ -16,12 +17,14 @@ from tests.faults.clients import RECOVERY_S
 from tests.faults.network import private_network
 from tests.faults.region import Region
 from tests.faults.rows import FAIL_CLOSED, ROWS
+from tests.redis_contract.workloads import RELEASE
 from tests.support.cluster import Cluster
 from tests.support.node import Node
 from tests.support.polling import wait_until
 from tests.support.resp import Client, Reply
 
 FAULTS = {row.name: row.fault for row in ROWS}
+LOGOUTS = [("DEL",), ("GETDEL",), ("EXPIRE", "0"), ("PEXPIREAT", "1")]
 KEYS = [f"sess:{secrets.token_hex(16)}" for _ in range(40)]
 
 
@@ -59,8 +62,24 @@ def test_logout_outlasts_the_owner(region: Region, fault: str) -> None:
         reader, *clients = (stack.enter_context(region.nodes[-1].connect()) for _ in range(len(KEYS) + 1))
         assert set(reader.pipeline([("SET", key, "ada") for key in KEYS])) == {"OK"}
         with FAULTS[fault](region):
-            replies = set(pool.map(lambda client, key: client("DEL", key), clients, KEYS))
-            assert (replies, reader("EXISTS", *KEYS)) == ({1}, 0)
+            commands = [(name, key, *options) for key, (name, *options) in zip(KEYS, cycle(LOGOUTS))]
+            replies = set(pool.map(lambda client, command: client(*command), clients, commands))
+            assert (replies, reader("EXISTS", *KEYS)) == ({1, b"ada"}, 0)
+
+
+def test_unacknowledged_release_does_not_end_the_next_lock(region: Region) -> None:
+    locks = [f"lock:{index}" for index in range(40)]
+    with ExitStack() as stack:
+        holders = [stack.enter_context(region.target.node.connect()) for _ in locks]
+        client = stack.enter_context(region.nodes[-1].connect())
+        assert set(client.pipeline([("SET", lock, "first", "PX", 1_500) for lock in locks])) == {"OK"}
+        with FAULTS["isolated"](region):
+            for holder, lock in zip(holders, locks, strict=True):
+                holder.send([("EVAL", RELEASE, 1, lock, "first")])
+            wait_until("the locks expire", lambda: client("EXISTS", *locks) == 0)
+            assert set(client.pipeline([("SET", lock, "second", "NX") for lock in locks])) == {"OK"}
+        region.cluster.settle()
+        assert set(client("MGET", *locks)) == {b"second"}
 
 
 def test_rename_leaves_exactly_one_key(region: Region) -> None:
@@ -86,6 +105,23 @@ def test_rename_leaves_exactly_one_key(region: Region) -> None:
         outcomes = Counter((node is region.target.node, client("EXISTS", *names)) for node, *names in interrupted)
     print(f"(at the killed node, remaining keys): {dict(outcomes)}")
     assert {count for _, count in outcomes} == {1}
+
+
+def test_contended_transactions_stay_whole(region: Region) -> None:
+    counters = [f"counter:{index}" for index in range(12)]
+
+    def increment(_: Node, client: Client) -> None:
+        client.pipeline([("MULTI",), *(("INCR", counter) for counter in counters), ("EXEC",)])
+
+    with load(region, increment) as wait_for_progress:
+        for fault in ("kill", "freeze") * 2:
+            with FAULTS[fault](region):
+                wait_for_progress()
+            region.target.node.wait_until_ready()
+            wait_for_progress()
+    region.cluster.settle()
+    with region.nodes[-1].connect() as client:
+        assert len({int(value) for value in client("MGET", *counters)}) == 1
 
 
 @pytest.mark.parametrize("fault", ["kill", "freeze", "delay", "isolated", "link"])

@@ -19,6 +19,7 @@ mod table;
 use bytes::Bytes;
 
 pub(super) use info::startup_info_reply;
+pub(super) use keys::requests_delete;
 pub(super) use multi::MultiExecState;
 pub(super) use scripts::TransactionRunner;
 pub(super) use table::{COMMANDS, Command, CommandKind, KeyCommand};

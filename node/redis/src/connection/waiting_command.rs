@@ -14,7 +14,7 @@ use tracing::{Instrument, Span};
 use super::key_commands::KeyCommandInvocation;
 use super::pipeline::{EncodedReplies, InFlightKeyAccess, ReplyPipeline};
 use crate::client::{ClientContext, WatchedKeyVersions};
-use crate::commands::{Command, KeyCommand, args_as_byte_slices};
+use crate::commands::{Command, KeyCommand, args_as_byte_slices, requests_delete};
 use crate::forwarded::FORWARDED_COMMAND_BYTES_MAX;
 use crate::keyspace::Transaction;
 use crate::protocol::{ProtocolVersion, Reply};
@@ -76,8 +76,10 @@ impl WaitingCommand {
         key: Key,
         wait: RedisSlowPathReason,
     ) {
-        let is_eligible =
-            self.key_command.access.may_write && self.memory_bytes <= FORWARDED_COMMAND_BYTES_MAX;
+        // Only a transaction can finish a delete whose owner fails, and it may be a logout.
+        let is_eligible = self.key_command.access.may_write
+            && self.memory_bytes <= FORWARDED_COMMAND_BYTES_MAX
+            && !requests_delete(self.command, &self.parts, || self.client.server_state.env.clock.wall_ms());
         let Some(route) = is_eligible.then(|| batch.route_command(&self.permit, key)).flatten() else {
             return self.spawn(Some(wait));
         };

@@ -19,7 +19,6 @@ use super::{
     UnacknowledgedWrites,
 };
 use crate::access::{ClientConcurrencyPermit, Role};
-use crate::coordinator::RequestPriority;
 use crate::service::RequestPermit;
 
 const EFFECTS: [(RequestMethod, pb::RedisEffect); 5] = [
@@ -47,10 +46,6 @@ impl RedisFastPathContext<'_> {
         else {
             return None;
         };
-        // Only a transaction can finish a logout whose owner fails.
-        if permit.priority() == RequestPriority::Logout {
-            return None;
-        }
         let may_only_update = permit.caller().has_quota_or_audit_log(permit.namespace());
         // Save the round trip if the owner would certainly decline.
         let creates_key = || engine.try_inspect_record(key, |record| record.is_none()) == Some(true);

@@ -130,6 +130,8 @@ pub struct RedisKeyService {
     key_locks: KeyLockTable,
     /// The commits that this node stands by for, by transaction ID.
     commit_copies: Mutex<BTreeMap<u64, transaction::CommitCopy>>,
+    /// The monotonic time until which multi-key commands leave their keys to interrupted commits.
+    recovery_ends_at: Mutex<Duration>,
     /// The key of the flag record whose existence shows that the cluster has upgraded to data format 6, the
     /// current format for Redis keys.
     data_format_v6_marker_key: Key,
@@ -151,6 +153,7 @@ impl RedisKeyService {
             settings: OnceLock::new(),
             scripts: OnceLock::new(),
             commit_copies: Mutex::default(),
+            recovery_ends_at: Mutex::default(),
             access_control: parts.access_control,
             session_id_hash_secrets: parts.session_id_hash_secrets,
             data_format_v6_marker_key: format::key_of_format_upgrade_marker(&parts.record_key_secret),

@@ -282,9 +282,12 @@ impl RedisKeyService {
             }
             Box::pin(self.coordinator.remove_key_from_session_list(namespace, key, &auth, deadline)).await;
         }
-        // The writes are applied, so other transactions need not wait for the acknowledgments.
-        drop(lock_guard);
+        // The writes are applied, so other transactions need not wait for the acknowledgments. A part of a larger commit
+        // may be resent, however, and the resend of a transaction that had read it could then not recognize the record.
+        let lock_guard =
+            (is_part_of_multi_request_commit && !unacknowledged.needs_disk_sync()).then_some(lock_guard);
         self.wait_until_acknowledged(unacknowledged).await?;
+        drop(lock_guard);
         if commands.len() < keys.len() && self.fails_without_quorum(&policy) {
             Box::pin(self.confirm_unwritten_keys(keys, &commands, &policy, deadline)).await?;
         }

@@ -83,6 +83,12 @@ pub(super) struct CommitRequest {
     pub(super) is_part_of_multi_request_commit: bool,
 }
 
+impl CommitRequest {
+    pub(super) fn only_deletes(&self) -> bool {
+        !self.writes.is_empty() && self.writes.iter().all(|(_, write)| is_delete(write))
+    }
+}
+
 #[derive(Debug)]
 pub(super) enum PartitionOwnerResponse {
     /// The records of the requested keys, in order, with empty bytes for a missing record. If the records do

@@ -18,7 +18,7 @@ const KEY_OPERATION_RETRY_DELAY_MAX: Duration = Duration::from_millis(20);
 
 /// How long a write waits for its response after the owner has left the in-sync set. An owner that shuts down
 /// sends its last responses just before it leaves, but on another stream.
-const LAST_RESPONSE_WAIT: Duration = Duration::from_millis(200);
+pub(super) const LAST_RESPONSE_WAIT: Duration = Duration::from_millis(200);
 
 impl RedisKeyService {
     /// Returns the replica that commits the partition's Redis writes in this region. If all of the region's

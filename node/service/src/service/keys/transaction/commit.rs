@@ -128,7 +128,9 @@ impl Transaction<'_> {
 
     /// Commits a transaction at its only owner. A rejection changes nothing, so the transaction can restart.
     async fn send_only_part(&self, (owner, request): Part) -> Result<PartitionOwnerResponse, Failure> {
-        let is_logout = self.priority == RequestPriority::Logout;
+        // The deletes of a script may depend on other keys, whose locks end with the owner.
+        let is_logout = matches!(&request.operation, PartitionOwnerOperation::Commit(commit) if commit.only_deletes())
+            && (self.priority == RequestPriority::Logout || request.record_keys.len() == 1);
         let copy = (is_logout || request.record_keys.len() > 1).then(|| request.clone());
         match (self.service.send_to_partition_owner(owner, request, self.deadline).await, copy) {
             (Err(failure), _) if failure.reason() == Reason::ConsistencyNotReached => Err(failure),

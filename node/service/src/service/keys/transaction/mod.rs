@@ -180,6 +180,9 @@ impl<'a> Transaction<'a> {
             // Release the previous attempt's locks. The new attempt gets a new ID, so a delayed abort cannot
             // release its locks.
             self.release_locks();
+            if let Some(pause) = self.remaining_recovery_pause() {
+                Box::pin(tokio::time::sleep(pause)).await;
+            }
             self.id = self.new_id();
             self.ownership_term = service.ownership_term();
             let Some(locked_at) = self.read_and_lock_keys(&mut access, attempt).await? else {
@@ -221,6 +224,7 @@ impl<'a> Transaction<'a> {
                     script_reruns += 1;
                     self.add_keys(names)?;
                 }
+                CommandHandlerOutcome::Commit(_) if self.remaining_recovery_pause().is_some() => {}
                 // Without all locks, the records may not be one snapshot, and a commit could be applied only in part.
                 CommandHandlerOutcome::Commit(_) if self.may_have_lost_locks() => {
                     self.release_locks();

@@ -59,10 +59,11 @@ impl Transaction<'_> {
         let PartitionOwnerOperation::Commit(commit) = &request.operation else { return Ok(()) };
         self.service.abort_transaction(owner, request.record_keys.clone(), self.id);
         // A failed owner's copy of the writes may still arrive. Only a second delete cannot change a later result.
-        let only_deletes =
-            !commit.writes.is_empty() && commit.writes.iter().all(|(_, write)| is_delete(write));
-        let best =
-            if interruption.is_none() || only_deletes { Resumption::Exact } else { Resumption::InEffect };
+        let best = if interruption.is_none() || commit.only_deletes() {
+            Resumption::Exact
+        } else {
+            Resumption::InEffect
+        };
         let worst = self.resend_writes(&request.record_keys, commit, &commit.writes).await.max(best);
         if worst == Resumption::Exact {
             return Ok(());

@@ -4,9 +4,11 @@
 //! the owners release its locks, and the standby finishes the commit.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use sojourn_model::command::RedisKeyWrite;
 use sojourn_model::session::{Key, ReplicaId};
+use sojourn_proto::cluster::v1::{ExcludedNode, NodeFault};
 use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner};
 
 use super::Transaction;
@@ -16,6 +18,10 @@ use crate::service::keys::RedisKeyService;
 use crate::service::keys::moved_logins::MovedLogins;
 use crate::service::keys::owner_messages::{CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest};
 use crate::service::keys::record::record_version;
+use crate::service::keys::route::LAST_RESPONSE_WAIT;
+
+/// The head start of interrupted commits. They have lost their locks, and are abandoned if a key changes.
+const RECOVERY_PAUSE: Duration = LAST_RESPONSE_WAIT.saturating_add(Duration::from_millis(100));
 
 /// A commit that another node has announced, and has not reported as finished.
 pub(in crate::service::keys) struct CommitCopy {
@@ -27,6 +33,18 @@ pub(in crate::service::keys) struct CommitCopy {
 }
 
 impl Transaction<'_> {
+    /// Returns how long this transaction must still leave its keys to interrupted commits.
+    pub(super) fn remaining_recovery_pause(&self) -> Option<Duration> {
+        if self.key_states.len() < 2 {
+            return None;
+        }
+        self.service
+            .recovery_ends_at
+            .lock()
+            .checked_sub(self.service.monotonic_now())
+            .filter(|pause| !pause.is_zero())
+    }
+
     /// Sends a copy of the commit to a neighbor, if there is one and the copy fits into a message.
     pub(super) async fn appoint_standby(
         &self,
@@ -64,11 +82,24 @@ impl RedisKeyService {
         let service = Arc::downgrade(self);
         let mut status = self.replication.watch_in_sync_status();
         let watch = async move {
+            let mut previous = status.borrow().clone();
             while status.changed().await.is_ok()
                 && let Some(service) = service.upgrade()
             {
-                let members = status.borrow_and_update().member_replica_ids.clone();
+                let current = status.borrow_and_update().clone();
+                let members = &current.member_replica_ids;
+                let has_just_failed = |node: &ExcludedNode| {
+                    previous.member_replica_ids.contains(&node.replica_id)
+                        && node.fault() != NodeFault::Stopped
+                };
+                // An eviction is counted only once the new set serves.
+                if current.evictions_total > previous.evictions_total
+                    || current.excluded.iter().any(has_just_failed)
+                {
+                    *service.recovery_ends_at.lock() = service.monotonic_now() + RECOVERY_PAUSE;
+                }
                 service.clean_up_after(|node| !members.contains(&node.0.into()));
+                previous = current;
             }
         };
         self.coordinator.env.spawn.spawn_worker_until(
@@ -86,6 +117,10 @@ impl RedisKeyService {
 
     fn clean_up_after(self: &Arc<Self>, is_evicted: impl Fn(ReplicaId) -> bool) {
         self.key_locks.release_evicted(&is_evicted);
+        if is_evicted(self.coordinator.router.local_replica()) {
+            // This node may miss a `SCRIPT FLUSH`, and must not bring the scripts back.
+            self.flush_local_scripts();
+        }
         self.remove_expired_commit_copies();
         let mut copies = self.commit_copies.lock();
         let (orphans, others) =
