@@ -46,6 +46,7 @@ pub struct PartitionOwnershipView {
     in_sync_hash: u64,
     unavailable_groups: BTreeSet<Nodes>,
     partition_routes: Vec<PartitionRoute>,
+    last_handover_at: Option<Duration>,
     has_other_regions: bool,
     all_region_peers_accept_redis_writes: bool,
 }
@@ -96,6 +97,12 @@ impl PartitionOwnershipView {
     #[doc(hidden)]
     pub fn lacks_current_replica(&self, partition: Partition) -> bool {
         self.partition_routes.get(usize::from(partition.0)).is_some_and(|route| route.lacks_current_replica)
+    }
+
+    /// Unstable. Returns the monotonic time at which a partition last left its owner.
+    #[doc(hidden)]
+    pub fn last_handover_at(&self) -> Option<Duration> {
+        self.last_handover_at
     }
 
     /// Unstable. Returns whether `replica` is in the region's in-sync set.
@@ -176,8 +183,14 @@ impl PartitionOwnershipState {
             != leases.nodes_claiming_partition_ownership
             || view.unavailable_groups != unavailable_groups;
         if owners_changed || is_new_topology {
-            view.partition_routes =
-                compute_partition_routes(&leases, &unavailable_groups, &topology.layout(), topology);
+            let routes = compute_partition_routes(&leases, &unavailable_groups, &topology.layout(), topology);
+            let is_handed_over = |(old, new): (&PartitionRoute, &PartitionRoute)| {
+                old.owner != new.owner && old.owner != PartitionOwner::Unowned
+            };
+            if members.len() > 1 && view.partition_routes.iter().zip(&routes).any(is_handed_over) {
+                view.last_handover_at = Some(core.in_sync().last_input_at());
+            }
+            view.partition_routes = routes;
             let peers = topology.peers();
             let is_local = |peer: &&ReplicaId| topology.region_of(**peer) == Some(topology.region());
             view.has_other_regions = !peers.iter().all(|peer| is_local(&peer));

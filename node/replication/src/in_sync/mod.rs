@@ -246,6 +246,10 @@ impl InSyncMachine {
         self.now < self.busy_until
     }
 
+    pub(crate) fn last_input_at(&self) -> Duration {
+        self.now
+    }
+
     pub(crate) fn members(&self) -> &Nodes {
         &self.set.members
     }

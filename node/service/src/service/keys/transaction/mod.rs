@@ -180,7 +180,9 @@ impl<'a> Transaction<'a> {
             // Release the previous attempt's locks. The new attempt gets a new ID, so a delayed abort cannot
             // release its locks.
             self.release_locks();
-            if let Some(pause) = self.remaining_recovery_pause() {
+            if self.key_states.len() > 1
+                && let Some(pause) = self.remaining_recovery_pause()
+            {
                 Box::pin(tokio::time::sleep(pause)).await;
             }
             self.id = self.new_id();
@@ -224,7 +226,8 @@ impl<'a> Transaction<'a> {
                     script_reruns += 1;
                     self.add_keys(names)?;
                 }
-                CommandHandlerOutcome::Commit(_) if self.remaining_recovery_pause().is_some() => {}
+                CommandHandlerOutcome::Commit(_)
+                    if self.key_states.len() > 1 && self.remaining_recovery_pause().is_some() => {}
                 // Without all locks, the records may not be one snapshot, and a commit could be applied only in part.
                 CommandHandlerOutcome::Commit(_) if self.may_have_lost_locks() => {
                     self.release_locks();

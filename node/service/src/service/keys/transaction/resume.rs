@@ -161,7 +161,7 @@ impl Transaction<'_> {
                 PartitionOwnerResponse::Conflict if !is_logout => conflicts += 1,
                 _ => {}
             }
-            if conflicts == LOCK_ATTEMPTS_MAX {
+            if conflicts >= LOCK_ATTEMPTS_MAX && self.remaining_recovery_pause().is_none() {
                 break;
             }
             service.wait_before_retry(self.deadline).await?;

@@ -21,7 +21,9 @@ use crate::service::keys::record::record_version;
 use crate::service::keys::route::LAST_RESPONSE_WAIT;
 
 /// The head start of interrupted commits. They have lost their locks, and are abandoned if a key changes.
-const RECOVERY_PAUSE: Duration = LAST_RESPONSE_WAIT.saturating_add(Duration::from_millis(100));
+const HANDOVER_PAUSE: Duration = Duration::from_millis(100);
+/// The same after a failure, when those commits first wait for the owner's response.
+const RECOVERY_PAUSE: Duration = LAST_RESPONSE_WAIT.saturating_add(HANDOVER_PAUSE);
 
 /// A commit that another node has announced, and has not reported as finished.
 pub(in crate::service::keys) struct CommitCopy {
@@ -33,16 +35,14 @@ pub(in crate::service::keys) struct CommitCopy {
 }
 
 impl Transaction<'_> {
-    /// Returns how long this transaction must still leave its keys to interrupted commits.
+    /// Returns how long multi-key commands must still leave their keys to interrupted commits.
     pub(super) fn remaining_recovery_pause(&self) -> Option<Duration> {
-        if self.key_states.len() < 2 {
-            return None;
-        }
-        self.service
-            .recovery_ends_at
-            .lock()
-            .checked_sub(self.service.monotonic_now())
-            .filter(|pause| !pause.is_zero())
+        let now = self.service.monotonic_now();
+        let handover_at = self.service.replication.partition_owners_and_leases(now).last_handover_at();
+        let ends_at = handover_at
+            .map_or(Duration::ZERO, |at| at + HANDOVER_PAUSE)
+            .max(*self.service.recovery_ends_at.lock());
+        (now < ends_at).then(|| ends_at - now)
     }
 
     /// Sends a copy of the commit to a neighbor, if there is one and the copy fits into a message.
