@@ -128,6 +128,7 @@ impl Transaction<'_> {
         let service = self.service;
         let is_logout = self.priority == RequestPriority::Logout;
         let mut conflicts = 0;
+        let mut was_interrupted = false;
         loop {
             let (owner, record) = self.read_at_owner(key).await?;
             let version = record_version(&record);
@@ -155,11 +156,15 @@ impl Transaction<'_> {
                 operation,
             };
 
-            match service.send_to_partition_owner(owner, request, self.deadline).await? {
-                PartitionOwnerResponse::Done if version == read_version => return Ok(Resumption::Exact),
-                PartitionOwnerResponse::Done => return Ok(Resumption::InEffect),
-                PartitionOwnerResponse::Conflict if !is_logout => conflicts += 1,
-                _ => {}
+            match service.send_to_partition_owner(owner, request, self.deadline).await {
+                Ok(PartitionOwnerResponse::Done) if version == read_version && !was_interrupted => {
+                    return Ok(Resumption::Exact);
+                }
+                Ok(PartitionOwnerResponse::Done) => return Ok(Resumption::InEffect),
+                Ok(PartitionOwnerResponse::Conflict) if !is_logout => conflicts += 1,
+                Ok(_) => {}
+                Err(failure) if failure.reason() == Reason::TimedOut => was_interrupted = true,
+                Err(failure) => return Err(failure),
             }
             if conflicts >= LOCK_ATTEMPTS_MAX && self.remaining_recovery_pause().is_none() {
                 break;
