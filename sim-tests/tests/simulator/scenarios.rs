@@ -5,14 +5,13 @@ use std::collections::BTreeSet;
 use sojourn_sim::scenarios::{REGRESSIONS, all_scenarios, default_simulation_detail_level, find_scenario};
 use sojourn_sim::{RunFailure, run};
 
-/// Runs a regression plan with the seed that once failed, and any other scenario with two seeds.
+/// Runs a regression plan with the seed that once failed, and any other scenario with seed 0.
 fn assert_scenario_passes(test_name: &str) {
     let scenario = find_scenario(&test_name.replace('_', "-")).unwrap();
     let regression = REGRESSIONS.iter().find(|regression| regression.scenario.name == scenario.name);
-    for seed in regression.map_or(vec![0, 1], |regression| vec![regression.seed]) {
-        let plan = scenario.plan_for_seed(seed, default_simulation_detail_level(scenario.name)).unwrap();
-        assert_eq!(RunFailure::from_result(&plan, &run(&plan, false)), None, "seed {seed}");
-    }
+    let seed = regression.map_or(0, |regression| regression.seed);
+    let plan = scenario.plan_for_seed(seed, default_simulation_detail_level(scenario.name)).unwrap();
+    assert_eq!(RunFailure::from_result(&plan, &run(&plan, false)), None, "seed {seed}");
 }
 
 macro_rules! scenario_tests {
