@@ -10,6 +10,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::traces;
 use sojourn_model::session::ReplicaId;
+use sojourn_proto::cluster::v1::{ExcludedNode, InSyncState, InSyncStatus, NodeFault};
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_replication::ForwardError;
 use tracing::Instrument;
@@ -44,13 +45,23 @@ impl SessionRequestService {
             let wait = deadline.remaining_wait_time(&*self.coordinator.env.clock);
             self.id_cipher.encrypt_request(&mut request);
             let pending = self.replication.forward(replica, request, wait);
-            async move { (replica, pending.instrument(traces::child_span("forward")).await) }
+            async move {
+                let outcome = tokio::select! {
+                 biased;
+                 outcome = pending.instrument(traces::child_span("forward")) => outcome,
+                 () = self.wait_for_eviction(replica) => Err(ForwardError::Broken(replica)),
+                };
+                (replica, outcome)
+            }
         };
         let mut rejection = None;
         let mut may_have_applied = false;
-        // Try replicas with overdue responses last. The sort is stable, so it otherwise keeps the order of
-        // preference.
-        replicas.sort_by_cached_key(|replica| self.replication.is_suspected_down(*replica));
+        // Try evicted replicas, and those with overdue responses, last. The sort is stable, so it otherwise keeps the
+        // order of preference.
+        let in_sync = self.replication.watch_in_sync_status();
+        replicas.sort_by_cached_key(|replica| {
+            self.replication.is_suspected_down(*replica) || is_evicted(&in_sync.borrow(), *replica)
+        });
         let mut replicas = VecDeque::from(replicas);
         let mut in_flight = FuturesUnordered::new();
         loop {
@@ -103,6 +114,15 @@ impl SessionRequestService {
         Err(if may_have_applied { failure.with_metadata("applied", "unknown") } else { failure })
     }
 
+    /// Completes when the region evicts a replica. One that is evicted already was chosen as the last resort.
+    async fn wait_for_eviction(&self, replica: ReplicaId) {
+        let mut in_sync = self.replication.watch_in_sync_status();
+        let was_evicted = is_evicted(&in_sync.borrow(), replica);
+        if was_evicted || in_sync.wait_for(|status| is_evicted(status, replica)).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
     /// Removes and returns the first responsive replica. If none is responsive, returns the first replica
     /// anyway, because they may all just be slow.
     async fn pop_responsive_replica(&self, replicas: &mut VecDeque<ReplicaId>) -> Option<ReplicaId> {
@@ -115,6 +135,14 @@ impl SessionRequestService {
         }
         replicas.pop_front()
     }
+}
+
+/// A node that shuts down does not count, because its last responses may still be on their way.
+fn is_evicted(status: &InSyncStatus, replica: ReplicaId) -> bool {
+    let is_faulty =
+        |node: &ExcludedNode| !matches!(node.fault(), NodeFault::Stopped | NodeFault::Unspecified);
+    status.state() == InSyncState::Member
+        && status.excluded.iter().any(|node| node.replica_id == u32::from(replica.0) && is_faulty(node))
 }
 
 /// Returns whether running an operation on two replicas has the same effect as running it on one.

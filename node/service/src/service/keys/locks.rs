@@ -134,8 +134,12 @@ impl KeyLockTable {
     /// Releases the locks of the transactions that run on evicted nodes. The next holder needs the new set's leases, and
     /// by then, those nodes have lost theirs and start no commit.
     pub(super) fn release_evicted(&self, is_evicted: impl Fn(ReplicaId) -> bool) {
+        let is_orphan = |lock: &Lock| match lock.holder.phase {
+            LockPhase::Reading { coordinator } => coordinator.is_some_and(&is_evicted),
+            LockPhase::Committing => false,
+        };
         for shard in &self.shards {
-            shard.locks_by_key.lock().retain(|_, lock| !matches!(lock.holder.phase, LockPhase::Reading { coordinator: Some(node) } if is_evicted(node)));
+            shard.locks_by_key.lock().retain(|_, lock| !is_orphan(lock));
         }
     }
 
