@@ -96,16 +96,19 @@ def inbound_blocked(host: Host, peers: Sequence[Host]) -> Iterator[None]:
 def delayed(host: Host, peers: Sequence[Host], seconds: float) -> Iterator[None]:
     """Delays the packets that the host sends. They pass through a TUN device, because some kernels lack netem."""
     in_flight: deque[tuple[float, bytes]] = deque()
+    # `select` rejects the high file descriptors of a long test run.
+    poller = select.poll()
 
     def relay() -> None:
         timeout = max(0, in_flight[0][0] - time.monotonic()) if in_flight else seconds
-        if select.select([device], [], [], timeout)[0]:
+        if poller.poll(timeout * 1_000):
             in_flight.append((time.monotonic() + seconds, os.read(device.fileno(), MTU)))
         while in_flight and in_flight[0][0] <= time.monotonic():
             device.write(in_flight.popleft()[1])
 
     with open("/dev/net/tun", "r+b", buffering=0) as device:
         fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", b"delay", IFF_TUN_NO_PI))
+        poller.register(device, select.POLLIN)
         for name, value in {"route_localnet": "1", "accept_local": "1", "rp_filter": "0"}.items():
             for interface in ("all", "delay"):
                 Path("/proc/sys/net/ipv4/conf", interface, name).write_text(value)

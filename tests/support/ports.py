@@ -11,17 +11,23 @@ PORTS = range(10_000, 20_000)
 Endpoint = int | socket.socket
 
 _reservations = ExitStack()
+# The locks do not reach into a private network namespace.
+_reserved: set[int] = set()
 
 
 def reserve_ports(count: int = 1) -> int:
     """Reserves consecutive ports until this process exits, and returns the first."""
     for first in random.sample(PORTS, len(PORTS)):
+        ports = range(first, first + count)
+        if not _reserved.isdisjoint(ports):
+            continue
         with suppress(OSError), ExitStack() as locks:
-            for port in range(first, first + count):
+            for port in ports:
                 # An abstract socket is a lock that concurrent test runs also see.
                 locks.enter_context(socket.socket(socket.AF_UNIX)).bind(f"\0sojourn-test-port-{port}")
                 socket.create_server(("127.0.0.1", port)).close()
             _reservations.push(locks.pop_all())
+            _reserved.update(ports)
             return first
     raise OSError(f"there are no {count} consecutive free ports")
 
