@@ -116,8 +116,10 @@ async fn full_disk_moves_redis_clients_unless_the_node_is_the_last_one() {
     .await;
 
     let mut kept = RedisClient::connect_when_ready(&addresses[0]).await;
+    let mut writer = RedisClient::connect_when_ready(&addresses[0]).await;
     disks[0].set_capacity_bytes(Some(0));
-    kept.run_inline("SET a b").await;
+    // A write that fails after its reply was staged closes its own connection.
+    assert_ne!(writer.run_command(&["SET", "a", "b"]).await.as_deref(), Some("OK"));
     wait_until_not_ready(&nodes[0], "").await;
     for command in ["PING", "ROLE", "SENTINEL masters"] {
         assert!(kept.run_inline(command).await.starts_with("LOADING "), "{command}");
