@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
+use futures::FutureExt;
 use sojourn_base::env::Environment;
 use sojourn_base::security::ClusterKey;
 use sojourn_base::telemetry::{LoggingHandle, available_cpu_cores};
@@ -26,6 +28,9 @@ use crate::supervisor::SystemdNotifier;
 use crate::systemd_unit::{SystemdUnit, UnitError};
 use crate::workers::supervise_workers;
 use crate::{check, console, disk_watch, http_server, open_files, probes, supervisor, token_endpoints};
+
+/// How long the store may take to open before the process starts to respond to probes and signals.
+const SLOW_OPEN_DURATION: Duration = Duration::from_secs(1);
 
 /// The Sojourn server. Runs one node of a cluster.
 #[derive(Debug, Parser)]
@@ -199,13 +204,15 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
                 () = supervisor::wait_for_stdin_close(), if arguments.until_input_ends => {}
                 () = disk_recovered => should_restart.store(true, Ordering::Relaxed),
             }
-        };
-        let store = open_encrypted_store(&config, &env)?;
+        }
+        .shared();
         if arguments.recover_majority {
+ let store = open_encrypted_store(&config, &env)?;
             println!("{}", recover_from_lost_raft_majority(&config, &env, store, &arguments.lost).await?);
             return Ok(());
         }
-        open_files::fit_connections_to_open_file_limit(&mut config);
+        let Some(store) = open_store_or_stop(&config, &process, &env, shutdown.clone()).await? else { return Ok(()) };
+open_files::fit_connections_to_open_file_limit(&mut config);
         if let Some(warning) = check::systemd_credential_warning(&config) {
             tracing::warn!("{warning}");
         }
@@ -216,8 +223,19 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
         let routes = build_operations_http_router(&config, &process, &env)?;
         let spawn = env.spawn.clone();
         let config = ExtendedConfig { base: config, extensions };
+        let run_node = async {
+            let run = run_with_memory_budget(&process, Some(memory_budget), config, env, store.clone(), shutdown.clone());
+            match run.await {
+                // Raft and the startup give up at a disk error, from which a restart recovers.
+                Err(error) if store.check_health().is_err() => tracing::error!(%error, "the node has failed"),
+                outcome => return outcome,
+            }
+            process.disk_failed.cancel();
+            shutdown.await;
+            Ok(())
+        };
         tokio::select! {
-            node_result = run_with_memory_budget(&process, Some(memory_budget), config, env, store, shutdown) => node_result,
+            node_result = run_node => node_result,
             served = http_server::serve_http(&address, connections_max, routes, &spawn), if !address.is_empty() => {
                 let detail = served.err().map_or_else(String::new, |error| error.to_string());
                 Err(RunError::Health(format!("cannot listen on {address} (api.health_listen): {detail}")))
@@ -227,7 +245,7 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
     });
     logs.shut_down_tracing();
     // The node has already had its graceful shutdown period, so wait only briefly for the remaining tasks.
-    runtime.shutdown_timeout(std::time::Duration::from_secs(1));
+    runtime.shutdown_timeout(Duration::from_secs(1));
     match outcome {
         Ok(()) if !should_restart.into_inner() => Ok(()),
         Ok(()) | Err(RunError::RestartAfterDiskRollback) => {
@@ -266,14 +284,69 @@ fn build_runtime() -> Result<Runtime, RunError> {
     built.map_err(|error| RunError::Runtime(error.to_string()))
 }
 
+/// Opens the store. A repair or a migration can take minutes, during which supervisors must see that the process is
+/// alive. Returns `None` after a shutdown request, which is safe because both recover from any interruption.
+async fn open_store_or_stop(
+    config: &Config,
+    process: &ProcessContext,
+    env: &Environment,
+    shutdown: impl Future<Output = ()>,
+) -> Result<Option<Arc<dyn Store>>, RunError> {
+    let opening = async {
+        loop {
+            let inputs = (config.clone(), env.clone());
+            let opened =
+                tokio::task::spawn_blocking(move || open_encrypted_store(&inputs.0, &inputs.1)).await;
+            match opened.map_err(|error| RunError::Runtime(error.to_string()))? {
+                Err(RunError::Store(error))
+                    if error.is_disk_failure() && disk_watch::is_disk_full(&config.node.data_dir).await =>
+                {
+                    tracing::error!("the disk is full; the node will start when there is free space");
+                    disk_watch::wait_until_writable(&config.node.data_dir).await;
+                }
+                opened => return opened,
+            }
+        }
+    };
+    let serve_probes = async {
+        // The regular start of the port reports these errors.
+        if !config.api.health_listen.is_empty()
+            && let Ok(routes) = build_operations_http_router(config, process, env)
+        {
+            let _ = http_server::serve_http(
+                &config.api.health_listen,
+                config.api.http_connections_max,
+                routes,
+                &env.spawn,
+            )
+            .await;
+        }
+    };
+    let wait_for_shutdown = async {
+        tokio::time::sleep(SLOW_OPEN_DURATION).await;
+        tokio::select! {
+            () = shutdown => {}
+            _ = futures::future::join(serve_probes, supervisor::report_slow_start()) => {}
+        }
+    };
+    tokio::select! {
+        opened = opening => opened.map(Some),
+        () = wait_for_shutdown => Ok(None),
+    }
+}
+
 /// Opens the database in the data directory, and wraps it in a store that encrypts data at rest.
 fn open_encrypted_store(config: &Config, env: &Environment) -> Result<Arc<dyn Store>, RunError> {
     let key = ClusterKey::read(&config.keys.cluster_key_file)?;
     let sled = SledStore::open(&config.node.data_dir, config.store.clone())?;
     check_and_upgrade_format_version(&*sled)?;
-    sled.start_maintenance(env);
+
     let disk_keys = config.keys.disk_keys()?;
-    Ok(Arc::new(EncryptedStore::open_with_disk_keys(sled, &key.at_rest_key(), disk_keys.as_ref(), &env.rng)?))
+    let store =
+        EncryptedStore::open_with_disk_keys(sled.clone(), &key.at_rest_key(), disk_keys.as_ref(), &env.rng)?;
+    // The worker of a store that failed to open would end, which counts as a failure of the node.
+    sled.start_maintenance(env);
+    Ok(Arc::new(store))
 }
 
 /// Returns a `Notify` that is signaled on every SIGHUP, the conventional request for a daemon to reload its

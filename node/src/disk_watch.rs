@@ -22,15 +22,28 @@ const DISK_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) async fn wait_for_disk_recovery(failed: CancellationToken, data_dir: PathBuf) {
     failed.cancelled().await;
     tracing::error!("a disk write failed; the node will restart itself when the disk recovers");
+    wait_until_writable(&data_dir).await;
+}
+
+pub(crate) async fn wait_until_writable(data_dir: &Path) {
     loop {
         tokio::time::sleep(DISK_PROBE_INTERVAL).await;
-        let dir = data_dir.clone();
-        let result = tokio::task::spawn_blocking(move || write_disk_probe_file(&dir)).await;
-        match result.unwrap_or_else(|error| Err(io::Error::other(error))) {
+        match probe_disk(data_dir).await {
             Ok(()) => return,
             Err(error) => tracing::debug!(%error, "the disk is still not writable"),
         }
     }
+}
+
+pub(crate) async fn is_disk_full(data_dir: &Path) -> bool {
+    probe_disk(data_dir)
+        .await
+        .is_err_and(|error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
+}
+
+async fn probe_disk(data_dir: &Path) -> io::Result<()> {
+    let data_dir = data_dir.to_owned();
+    tokio::task::spawn_blocking(move || write_disk_probe_file(&data_dir)).await?
 }
 
 fn write_disk_probe_file(data_dir: &Path) -> io::Result<()> {

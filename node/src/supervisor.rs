@@ -94,6 +94,14 @@ impl SystemdNotifier {
     }
 }
 
+/// Keeps systemd from ending a start that is still opening the database. Never returns.
+pub(crate) async fn report_slow_start() {
+    loop {
+        notify_systemd("STATUS=Opening the database\nWATCHDOG=1\nEXTEND_TIMEOUT_USEC=120000000\n");
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
 async fn ping_watchdog() {
     let Some(timeout) = watchdog_timeout() else { return };
     loop {

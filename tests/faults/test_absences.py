@@ -5,6 +5,8 @@ import secrets
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
+
 from tests.faults.region import Region
 from tests.faults.rows import DAY_S, FAIL_CLOSED, FAST_AGING
 from tests.support.cluster import Cluster
@@ -44,15 +46,22 @@ def read_all(node: Node) -> set[str]:
         return set(pool.map(read, KEYS))
 
 
-def test_keys_are_unavailable_while_their_only_current_replica_is_down(binaries: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize("do_all_stop", [False, True])
+def test_keys_are_unavailable_while_their_only_current_replica_is_down(
+    binaries: Path, tmp_path: Path, do_all_stop: bool
+) -> None:
     with Cluster(binaries, tmp_path, eu=5).start(FAIL_CLOSED) as cluster:
-        current, *outdated, _, witness = cluster.nodes
+        current, *outdated, other_witness, witness = cluster.nodes
         write_all(witness, "old")
         switch(cluster, off=outdated, on=[])
         write_all(witness, "new")
-        switch(cluster, off=[current], on=outdated)
+        restarted = [witness, other_witness] if do_all_stop else []
+        switch(cluster, off=[current, *restarted], on=[*outdated, *restarted])
         assert read_all(outdated[0]) == {"new", "TRYAGAIN"}
         switch(cluster, off=[], on=[current])
+        assert read_all(outdated[0]) == {"new"}
+        cluster.settle()
+        switch(cluster, off=[current], on=[])
         assert read_all(outdated[0]) == {"new"}
 
 

@@ -169,7 +169,7 @@ impl ClusterService for ClusterServiceImpl {
         // If the Raft log cannot be read from disk, report zeros instead of failing the request.
         let (raft_log_term, raft_log_index) =
             self.membership_handle.last_log_term_and_index().await.unwrap_or_default();
-        let (disk_bytes, disk_free_bytes) = handler.used_and_free_disk_bytes(&self.disk_store).await;
+        let disk = handler.disk_usage(&self.disk_store).await;
         Ok(Response::new(pb::GetStatusResponse {
             node: local_node.map(|node| encode_member(node, &membership)),
             cluster_id: membership.cluster_id.clone(),
@@ -187,8 +187,9 @@ impl ClusterService for ClusterServiceImpl {
             resident_bytes: engine_stats.cache_bytes,
             held_bytes: engine_stats.held_bytes,
             log_bytes: engine_stats.log_disk_bytes,
-            disk_bytes,
-            disk_free_bytes,
+            disk_bytes: disk.used_bytes,
+            disk_free_bytes: disk.free_bytes,
+            corrupt_databases: disk.corrupt_databases,
             peers: self.peer_statuses(&membership),
             digest_bytes: self.estimate_partition_bytes(&digests),
             digests,

@@ -12,12 +12,22 @@ use sojourn_storage::store::Store;
 
 use super::handler::RequestHandler;
 
+#[derive(Default)]
+pub(super) struct DiskUsage {
+    pub(super) used_bytes: u64,
+    pub(super) free_bytes: Option<u64>,
+    pub(super) corrupt_databases: u64,
+}
+
 impl RequestHandler {
-    /// Returns the node's used and free disk space, in bytes. If unavailable, the used space is 0 and the
-    /// free space is `None`. The query runs on a blocking thread, so it does not stall other tasks.
-    pub(super) async fn used_and_free_disk_bytes(&self, store: &Arc<dyn Store>) -> (u64, Option<u64>) {
+    /// Measures the data directory on a blocking thread. What cannot be measured has its default value.
+    pub(super) async fn disk_usage(&self, store: &Arc<dyn Store>) -> DiskUsage {
         let store = store.clone();
-        let query = move || (store.disk_bytes().unwrap_or_default(), store.free_bytes().unwrap_or_default());
+        let query = move || DiskUsage {
+            used_bytes: store.disk_bytes().unwrap_or_default(),
+            free_bytes: store.free_bytes().unwrap_or_default(),
+            corrupt_databases: store.corrupt_database_count().unwrap_or_default(),
+        };
         self.coordinator.env.spawn.run_blocking(query).await.unwrap_or_default()
     }
 

@@ -9,18 +9,17 @@ use bytes::Bytes;
 use sojourn_base::env::Environment;
 use sojourn_base::transport::PeerChannels;
 use sojourn_membership::{MembershipChange, MembershipHandle, MembershipWatch};
-use sojourn_model::session::late_delete::ServingMajority;
+
 use sojourn_model::session::{
     DecodeLimits, Key, Origin, Partition, ReplicaId, RetiredOrigins, SessionValidity, SessionView,
     VersionVector,
 };
 use sojourn_model::step::SessionCommandError;
-use sojourn_proto::cluster::v1::{InSyncState, InSyncStatus};
+
 use sojourn_storage::engine::{
     ClockSkewCheckResult, CommitFeed, DiskHighWaterMark, Engine, EngineError, LogEntry, LogGap, LogPage,
     LogRange, Record, RecordKeyReceiver, WritesInPeerRecords,
 };
-use tokio::sync::watch;
 
 use super::config::ReplicationConfig;
 use super::core::{LocalStorageView, WallClockSanityLimits};
@@ -46,30 +45,21 @@ impl Replication {
         let replication =
             Self::start_with_replica(engine.clone(), membership, channels, reports, config, env);
         let context = &replication.context;
+        if engine.is_rebuilding() {
+            context.is_rebuilding.store(true, std::sync::atomic::Ordering::Release);
+            // The node must not form a majority with an outdated neighbor, even before its readiness is monitored.
+            replication.set_local_fault(Some(crate::in_sync::NodeFault::Disk));
+            context.spawn("replication.rebuild", context.clone().rebuild_from_peers(engine.clone()));
+        }
         context.spawn_worker(
             "replication.redating",
             context.clone().redate_writes_after_clock_correction(engine.clone()),
         );
-        context.spawn_worker(
-            "replication.majority",
-            report_serving_majority(replication.watch_in_sync_status(), engine.clone()),
-        );
+        context.spawn_worker("replication.majority", context.clone().report_serving_majority(engine.clone()));
+        context.restore_backlogs(&engine);
+        context.spawn_worker("replication.backlogs", context.clone().save_backlogs(engine.clone()));
         context.spawn_worker("replication.collection", context.clone().control_tombstone_collection(engine));
         replication
-    }
-}
-
-/// Lets the engine recognize the deletes that an evicted node could not replicate in time.
-async fn report_serving_majority(mut statuses: watch::Receiver<InSyncStatus>, engine: Arc<Engine>) {
-    let to_replica = |id: u32| id.try_into().ok().map(ReplicaId);
-    while statuses.changed().await.is_ok() {
-        let status = statuses.borrow_and_update();
-        let mut majority = ServingMajority::default();
-        if status.state() == InSyncState::Member {
-            majority.members.extend(status.member_replica_ids.iter().copied().filter_map(to_replica));
-            majority.evicted.extend(status.excluded.iter().filter_map(|node| to_replica(node.replica_id)));
-        }
-        engine.set_serving_majority(majority);
     }
 }
 

@@ -29,6 +29,7 @@ mod incoming_batch;
 mod lookup;
 mod quorum;
 mod reachability;
+mod rebuild;
 mod record_comparison;
 mod redating;
 mod region;

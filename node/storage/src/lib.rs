@@ -11,6 +11,7 @@
 //!
 //! Start with `engine/write/mod.rs`, and then read the `Store` trait in `store/mod.rs`.
 
+mod compact_map;
 mod compat;
 pub mod engine;
 pub mod store;

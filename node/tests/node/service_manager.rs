@@ -95,7 +95,7 @@ fn recovery_as_root_leaves_the_data_to_the_directory_owner() {
     // The recovery creates a database before it finds that this node belongs to no cluster.
     let output = daemon.command().arg("--recover-majority").output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    for file in ["CURRENT", "db-00000001", "db-00000001/db"] {
+    for file in ["CURRENT", "segments", "segments/db"] {
         assert_eq!(data_dir.join(file).metadata().unwrap().uid(), OWNER, "{file}");
     }
 }

@@ -26,6 +26,7 @@ pub(crate) enum ProblemKind {
     #[serde(rename = "clock_offset")]
     ClockSkew,
     DiskSpace,
+    CorruptDatabase,
     CertificateExpiry,
     NodeWarning,
     MixedVersions,

@@ -68,8 +68,26 @@ pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<F
         )
         .map(|finding| {
             finding
-                .with_user_impact("Compactions may fail, and a node with a full disk rejects writes.")
+                .with_user_impact(
+                    "A corrupt database could not be repaired, and a node with a full disk rejects writes.",
+                )
                 .with_remedy("Free space or enlarge the disk.")
+        }),
+    );
+    let corruption = |status: &GetStatusResponse| {
+        (status.corrupt_databases > 0).then(|| format!("{} set aside", status.corrupt_databases))
+    };
+    findings.extend(
+        build_finding_for_affected_nodes(
+            views,
+            ProblemKind::CorruptDatabase,
+            "the database was corrupt",
+            corruption,
+        )
+        .map(|finding| {
+            finding.with_user_impact("None, if another replica had the lost records.").with_remedy(
+                "Check the disk. Once the replicas agree, delete `corrupt-*` in the data directory.",
+            )
         }),
     );
     let expiry = |status: &GetStatusResponse| describe_imminent_certificate_expiry(status, now_ms);
@@ -145,7 +163,7 @@ fn describe_excessive_clock_offset(status: &GetStatusResponse) -> Option<String>
 }
 
 /// Returns a node's free disk space as text, if it is too low. The free space must at least equal the data
-/// size, because a compaction copies the data before it frees the old copy.
+/// size, because a repair or a migration copies the data before it frees the old copy.
 fn describe_low_disk_space(status: &GetStatusResponse) -> Option<String> {
     let free_bytes = status.disk_free_bytes?;
     (free_bytes < status.disk_bytes.max(DISK_FREE_BYTES_MIN))

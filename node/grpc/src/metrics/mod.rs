@@ -70,6 +70,11 @@ impl Metrics {
             "Records whose timestamps were moved back after this node's clock was corrected",
             count_to_f64(self.handler.coordinator.engine.redated_record_count()),
         );
+        page.add_counter(
+            "sojourn_unrecoverable_records",
+            "Corrupt records that were discarded because no replica had them",
+            count_to_f64(self.handler.replication.unrecoverable_record_count()),
+        );
         page.add_counter("sojourn_carry_overs_abandoned", "Redis keys and writes that were dropped because another region concurrently rewrote or recreated the key", count_to_f64(self.handler.coordinator.engine.abandoned_carry_over_count()));
     }
 
@@ -170,9 +175,14 @@ impl Metrics {
             "Size of the replication log on disk",
             count_to_f64(stats.log_disk_bytes),
         );
-        let (disk_bytes, free_bytes) = self.handler.used_and_free_disk_bytes(&self.disk_store).await;
-        page.add_gauge("sojourn_disk_bytes", "Disk space used by this node", count_to_f64(disk_bytes));
-        if let Some(free_bytes) = free_bytes {
+        let disk = self.handler.disk_usage(&self.disk_store).await;
+        page.add_gauge("sojourn_disk_bytes", "Disk space used by this node", count_to_f64(disk.used_bytes));
+        page.add_gauge(
+            "sojourn_corrupt_databases",
+            "Corrupt databases that repairs have set aside",
+            count_to_f64(disk.corrupt_databases),
+        );
+        if let Some(free_bytes) = disk.free_bytes {
             page.add_gauge(
                 "sojourn_disk_free_bytes",
                 "Free space on the data directory's file system",

@@ -43,6 +43,8 @@ pub mod rotation;
 pub mod secret;
 pub mod stamp;
 pub mod state;
+#[doc(hidden)]
+pub mod ttl_refresh;
 pub mod value;
 pub mod varint;
 pub mod view;

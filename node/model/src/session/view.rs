@@ -44,6 +44,7 @@ pub struct SessionView<'a> {
 /// A summary of the idle timeout's register. Every Redis key has one, so reading it must not allocate.
 #[derive(Clone, Copy)]
 struct ChangedIdleTimeout {
+    hlc: u64,
     timeout_ms: u64,
     register_offset: usize,
     has_attributes_after: bool,
@@ -64,7 +65,8 @@ impl ChangedIdleTimeout {
             winner = winner.max(decoder.read_duration_ms()?.map(|timeout_ms| (stamp, timeout_ms)));
             if !has_more {
                 let timeout_ms = winner.map_or(initial_ms, |(_, timeout_ms)| timeout_ms);
-                return Ok(Self { timeout_ms, register_offset, has_attributes_after });
+                let hlc = winner.map_or(0, |(stamp, _)| stamp.hlc);
+                return Ok(Self { timeout_ms, hlc, register_offset, has_attributes_after });
             }
         }
     }
@@ -231,6 +233,11 @@ impl<'a> SessionView<'a> {
     #[must_use]
     pub fn idle_timeout_ms(&self) -> u64 {
         self.changed_idle_timeout.map_or(self.header.idle_timeout_ms, |changed| changed.timeout_ms)
+    }
+
+    /// Returns when the idle timeout that is in effect was written.
+    pub(super) fn idle_timeout_hlc(&self) -> u64 {
+        self.changed_idle_timeout.as_ref().map_or(0, |changed| changed.hlc).max(self.created().hlc)
     }
 
     pub(super) fn is_idle_timeout_the_only_attribute(&self) -> bool {

@@ -16,6 +16,13 @@ use crate::fetch::{
 use crate::reachability::await_replica_response;
 
 impl Replication {
+    /// Unstable. Returns how many corrupt records this node has discarded because no replica had them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unrecoverable_record_count(&self) -> u64 {
+        self.context.unrecoverable_record_count.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// Fetches a record from enough replicas to satisfy the consistency `level`, counting this node as one of
     /// them.
     ///

@@ -1,5 +1,7 @@
 //! Lets the rest of the node watch and influence its region's in-sync set.
 
+use std::sync::atomic::Ordering;
+
 use sojourn_proto::cluster::v1::{InSyncState, InSyncStatus};
 use tokio::sync::watch;
 
@@ -28,12 +30,14 @@ impl Replication {
     }
 
     /// Unstable. Lets this node serve until a majority is in sync again. Returns `false`, and changes nothing, if
-    /// it knows that one already is.
+    /// it knows that one already is. A rebuild then stops waiting for unreachable replicas.
     #[doc(hidden)]
     #[must_use]
     pub fn serve_alone(&self) -> bool {
         self.context.handle_input(CoreInput::InSync(Input::ServeAlone));
-        !self.context.state.lock().core.in_sync().knows_of_majority()
+        let is_rebuilding = self.context.is_rebuilding.load(Ordering::Acquire);
+        self.context.may_rebuild_alone.store(is_rebuilding, Ordering::Relaxed);
+        is_rebuilding || !self.context.state.lock().core.in_sync().knows_of_majority()
     }
 
     /// Unstable. Leaves the set permanently, so that the region need not wait for this node's leases to expire.
@@ -58,6 +62,10 @@ impl Replication {
 
 impl ReplicationContext {
     pub(super) fn publish_in_sync_status(&self, core: &ReplicationCore) {
+        let missed = core.in_sync().missed_writes();
+        if *self.missed_writes_sender.borrow() != *missed {
+            self.missed_writes_sender.send_replace(missed.clone());
+        }
         let status = core.in_sync().status();
         self.in_sync_status_sender.send_if_modified(|last| {
             if *last == status {

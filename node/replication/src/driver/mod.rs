@@ -10,6 +10,7 @@ mod fetching;
 mod forwarding;
 mod hello;
 mod in_sync_control;
+mod in_sync_storage;
 mod incoming;
 pub(crate) mod key_requests;
 mod link;
@@ -98,6 +99,10 @@ pub(crate) struct ReplicationContext {
     commands: CommandForwarding,
     /// Links with nodes that do not support this data format are rejected.
     required_data_format: AtomicU32,
+    pub(crate) is_rebuilding: AtomicBool,
+    /// Whether an operator has accepted the loss of what no reachable replica has.
+    pub(crate) may_rebuild_alone: AtomicBool,
+    unrecoverable_record_count: AtomicU64,
     pub(crate) broadcast_queues: super::broadcast::BroadcastQueues,
     pub(crate) shutdown_token: CancellationToken,
     /// Sends flush requests to the task that pushes writes to peers. Each request is a one-shot sender, which
@@ -112,6 +117,7 @@ pub(crate) struct ReplicationContext {
     link_registration_lock: Mutex<()>,
     region_connectivity_sender: watch::Sender<RegionConnectivity>,
     in_sync_status_sender: watch::Sender<InSyncStatus>,
+    missed_writes_sender: watch::Sender<crate::in_sync::MissedWrites>,
     pub(crate) state: Mutex<ReplicationDriverState>,
 }
 
@@ -191,6 +197,9 @@ impl Replication {
             redis_key_request_streams: RequestStreams::default(),
             redis_key_request_handler: OnceLock::new(),
             partition_ownership,
+            is_rebuilding: AtomicBool::new(false),
+            may_rebuild_alone: AtomicBool::new(false),
+            unrecoverable_record_count: AtomicU64::new(0),
             required_data_format: AtomicU32::new(hello::PEER_DATA_FORMAT_MIN),
             broadcast_queues,
             shutdown_token: CancellationToken::new(),
@@ -202,6 +211,7 @@ impl Replication {
             link_registration_lock: Mutex::new(()),
             region_connectivity_sender,
             in_sync_status_sender,
+            missed_writes_sender: watch::Sender::default(),
             state: Mutex::new(state),
         });
         context.spawn_worker("replication.membership", context.clone().watch_membership());

@@ -6,7 +6,7 @@ use sojourn_proto::replication::v1::frame::Kind;
 
 use super::wire::{FrameError, encode_message, frame_without_traces};
 use crate::core::{PeerControlMessage, RegionMessage};
-use crate::in_sync::{Backlogs, InSyncSet, Message, NodeFault, Nodes, Report};
+use crate::in_sync::{Backlogs, InSyncSet, Message, MissedWrites, NodeFault, Nodes, Report};
 
 pub(super) fn encode(message: RegionMessage) -> pb::Frame {
     let encode_nodes = |nodes: Nodes| nodes.into_iter().map(|id| u32::from(id.0)).collect();
@@ -17,17 +17,13 @@ pub(super) fn encode(message: RegionMessage) -> pb::Frame {
         RegionMessage::InSync(Message::Grant(grant)) => encode_message(PeerControlMessage::LeaseGrant(grant)),
         RegionMessage::InSync(Message::Report(report)) => {
             let Backlogs { missed, caught_up } = report.backlogs;
-            let encode_backlog = |((behind, ahead), set_number): ((ReplicaId, ReplicaId), u64)| pb::Backlog {
-                behind: behind.0.into(),
-                ahead: ahead.0.into(),
-                set_number,
-            };
+
             frame_without_traces(Kind::InSyncReport(pb::InSyncReport {
                 number: report.set.number,
                 members: encode_nodes(report.set.members),
                 is_forced: report.set.is_forced,
                 faults: report.faults.into_iter().map(|(id, fault)| (id.0.into(), fault.into())).collect(),
-                backlogs: missed.into_iter().map(encode_backlog).collect(),
+                backlogs: encode_backlogs(&missed),
                 caught_up: caught_up.into_iter().map(|(id, number)| (id.0.into(), number)).collect(),
                 has_deferred_entries: report.has_deferred_entries,
             }))
@@ -41,7 +37,6 @@ pub(super) fn encode(message: RegionMessage) -> pb::Frame {
 pub(super) fn decode_report(report: pb::InSyncReport) -> Result<RegionMessage, FrameError> {
     // A fault that only a later release knows still counts as a complaint.
     let decode_fault = |(id, fault)| Ok((decode_id(id)?, NodeFault::try_from(fault).unwrap_or_default()));
-    let decode_backlog = |it: pb::Backlog| Ok(((decode_id(it.behind)?, decode_id(it.ahead)?), it.set_number));
     let decode_catch_up = |(id, number)| Ok((decode_id(id)?, number));
     Ok(RegionMessage::InSync(Message::Report(Report {
         set: InSyncSet {
@@ -51,11 +46,29 @@ pub(super) fn decode_report(report: pb::InSyncReport) -> Result<RegionMessage, F
         },
         faults: report.faults.into_iter().map(decode_fault).collect::<Result<_, _>>()?,
         backlogs: Backlogs {
-            missed: report.backlogs.into_iter().map(decode_backlog).collect::<Result<_, _>>()?,
+            missed: decode_backlogs(report.backlogs)?,
             caught_up: report.caught_up.into_iter().map(decode_catch_up).collect::<Result<_, _>>()?,
         },
         has_deferred_entries: report.has_deferred_entries,
     })))
+}
+
+pub(super) fn encode_backlogs(missed: &MissedWrites) -> Vec<pb::Backlog> {
+    missed
+        .iter()
+        .map(|(&(behind, ahead), &set_number)| pb::Backlog {
+            behind: behind.0.into(),
+            ahead: ahead.0.into(),
+            set_number,
+        })
+        .collect()
+}
+
+pub(super) fn decode_backlogs(backlogs: Vec<pb::Backlog>) -> Result<MissedWrites, FrameError> {
+    backlogs
+        .into_iter()
+        .map(|it| Ok(((decode_id(it.behind)?, decode_id(it.ahead)?), it.set_number)))
+        .collect()
 }
 
 pub(super) fn decode_evictions(evictions: pb::Evictions) -> Result<RegionMessage, FrameError> {

@@ -69,6 +69,7 @@ impl ReplicationRpcHandler {
         identity: &PeerIdentity,
         partition: u32,
     ) -> Result<OutgoingTransfer, Status> {
+        self.context.check_not_rebuilding()?;
         let peer = self.authorize_caller(caller, identity)?;
         let partition_count = self.context.membership().layout.partitions.len();
         let number = u16::try_from(partition).ok().filter(|number| usize::from(*number) < partition_count);
@@ -144,6 +145,10 @@ impl ReplicationService for ReplicationRpcHandler {
         let pb::FetchRequest { caller, keys, heads } = request.into_inner();
         let peer = self.authorize_caller(caller.as_ref(), &identity)?;
         self.context.record_dial_from(peer.replica);
+        // A probe requests no keys.
+        if !keys.is_empty() {
+            self.context.check_not_rebuilding()?;
+        }
         if keys.len() > fetch::KEYS_PER_FETCH_MAX {
             let message = format!(
                 "the request has {} keys, but the limit is {}",

@@ -2,9 +2,11 @@
 //! expiring idle sessions.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use sojourn_model::session::{Key, Partition, ReplicaId};
+use parking_lot::Mutex;
+use sojourn_model::session::{Key, Partition, ReplicaId, VersionVector};
 
 use super::ReplicationContext;
 use crate::core::{CoreInput, DriverWaits, Event};
@@ -110,17 +112,46 @@ impl ReplicationContext {
     ) -> (Vec<Key>, Vec<ReplicaId>) {
         let connected = self.connected_peers();
         let mut replicas = replicas_nearest_first(&self.membership(), self.local_origin.replica, partition);
+        let replica_count = replicas.iter().filter(|replica| **replica != self.local_origin.replica).count();
         replicas.retain(|replica| connected.contains(replica));
+        let common_writes = &Mutex::new(None::<VersionVector>);
         let fetch_from = |replica, keys: Vec<Key>| async move {
             let fetched = self.fetch_from_replica(replica, &keys, FetchScope::State).await;
+            for record in fetched.iter().flat_map(|(_, records)| records) {
+                common_writes.lock().get_or_insert_with(|| record.vector.clone()).glb(&record.vector);
+            }
             fetched
                 .inspect_err(
                     |error| sojourn_base::debug!(peer = %replica, %error, "cannot fetch full records"),
                 )
                 .ok()
         };
-        repair_lost_or_incomplete_records(&*self.local_replica, partition, missing, replicas, fetch_from)
-            .await
+        let (missing, responded) =
+            repair_lost_or_incomplete_records(&*self.local_replica, partition, missing, replicas, fetch_from)
+                .await;
+        let common_writes = common_writes.lock().take().filter(|_| responded.len() == replica_count);
+        match common_writes {
+            Some(vector) => (self.discard_unrecoverable_records(missing, &vector).await, responded),
+            None => (missing, responded),
+        }
+    }
+
+    /// Gives up the lost records that no replica has although all have caught up, and returns the other keys. Their only
+    /// copy was destroyed, and waiting for them would block their keys and users permanently.
+    async fn discard_unrecoverable_records(&self, keys: Vec<Key>, common_writes: &VersionVector) -> Vec<Key> {
+        let mut remaining = Vec::new();
+        for key in keys {
+            if self.local_replica.forgo(key, common_writes).await.unwrap_or(false) {
+                self.unrecoverable_record_count.fetch_add(1, Ordering::Relaxed);
+                sojourn_base::error!(
+                    partition = self.partition_for_key(key).0,
+                    "discarded a corrupt record that no replica has"
+                );
+            } else {
+                remaining.push(key);
+            }
+        }
+        remaining
     }
 
     pub(crate) fn partition_for_key(&self, key: Key) -> Partition {

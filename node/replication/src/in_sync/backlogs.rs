@@ -11,11 +11,13 @@ use sojourn_model::session::ReplicaId;
 
 use super::{InSyncMachine, Nodes};
 
+/// For a pair of nodes, the number of the last set that may have served without the first and with the second.
+pub(crate) type MissedWrites = BTreeMap<(ReplicaId, ReplicaId), u64>;
+
 /// What one node knows and reports about missed writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Backlogs {
-    /// For a pair of nodes, the number of the last set that may have served without the first and with the second.
-    pub(crate) missed: BTreeMap<(ReplicaId, ReplicaId), u64>,
+    pub(crate) missed: MissedWrites,
     /// For each neighbor, the set number before which this node has all of that neighbor's writes.
     pub(crate) caught_up: BTreeMap<ReplicaId, u64>,
 }
@@ -26,6 +28,14 @@ fn raise<K: Ord>(numbers: &mut BTreeMap<K, u64>, key: K, number: u64) {
 }
 
 impl InSyncMachine {
+    pub(crate) fn missed_writes(&self) -> &MissedWrites {
+        &self.backlogs.missed
+    }
+
+    pub(super) fn restore_backlogs(&mut self, saved: MissedWrites) {
+        saved.into_iter().for_each(|(pair, number)| raise(&mut self.backlogs.missed, pair, number));
+    }
+
     /// Returns the groups of replicas whose partitions must not be served. An operator who lets a minority serve has
     /// chosen availability instead.
     pub(crate) fn unavailable_groups(&self) -> BTreeSet<Nodes> {

@@ -35,7 +35,9 @@ impl InSyncMachine {
 
     pub(super) fn propose(&mut self, members: Nodes) {
         let is_forced = self.set.is_forced && !self.roster.is_majority(&members);
-        self.adopt(InSyncSet { number: self.set.number.saturating_add(1), members, is_forced });
+        // Numbers start over when the whole region restarts, and only a higher one can settle a saved backlog.
+        let highest = self.backlogs.missed.values().copied().fold(self.set.number, u64::max);
+        self.adopt(InSyncSet { number: highest.saturating_add(1), members, is_forced });
     }
 
     fn adopt(&mut self, set: InSyncSet) {

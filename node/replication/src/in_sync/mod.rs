@@ -38,7 +38,7 @@ use std::time::Duration;
 use sojourn_model::session::{Origin, Partition, ReplicaId, VersionVector};
 pub(crate) use sojourn_proto::cluster::v1::NodeFault;
 
-pub(crate) use self::backlogs::Backlogs;
+pub(crate) use self::backlogs::{Backlogs, MissedWrites};
 pub use self::detector::NEIGHBOR_TIMEOUT;
 use self::detector::Suspicion;
 pub use self::leases::LEASE_DURATION;
@@ -80,6 +80,8 @@ pub(crate) trait Surroundings {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Input {
     Roster(Roster),
+    /// What the previous process of this node knew.
+    SavedBacklogs(MissedWrites),
     Connected(Origin),
     Disconnected(ReplicaId),
     Received(ReplicaId, Message),
@@ -198,6 +200,7 @@ impl InSyncMachine {
                 self.on_lease_request(from, &request, surroundings, outbox);
             }
             Input::Received(from, Message::Grant(grant)) => self.on_lease_grant(from, grant),
+            Input::SavedBacklogs(saved) => self.restore_backlogs(saved),
             Input::Recheck => {}
             Input::Serving(is_serving) => {
                 self.is_started = true;
@@ -244,6 +247,10 @@ impl InSyncMachine {
     /// Returns whether Redis clients are using this node.
     pub(crate) fn is_busy(&self) -> bool {
         self.now < self.busy_until
+    }
+
+    pub(crate) fn is_minority_allowed(&self) -> bool {
+        self.is_minority_allowed
     }
 
     pub(crate) fn last_input_at(&self) -> Duration {

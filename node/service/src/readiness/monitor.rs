@@ -99,8 +99,13 @@ impl ReadinessMonitor {
 
     fn observe(&self) -> Observation {
         let in_sync = self.replication.watch_in_sync_status().borrow().clone();
-        let local_problems =
-            [self.find_lifecycle_problem(), self.find_certificate_problem(), self.find_failed_component()];
+        let rebuilding = self.coordinator.engine.is_rebuilding().then_some(Problem::Rebuilding);
+        let local_problems = [
+            rebuilding,
+            self.find_lifecycle_problem(),
+            self.find_certificate_problem(),
+            self.find_failed_component(),
+        ];
         Observation {
             local_problems: local_problems.into_iter().flatten().collect(),
             sync_problem: self.find_sync_problem(&in_sync),

@@ -31,6 +31,11 @@ pub(super) enum Problem {
     CertificateNotYetValid,
     #[error("{0}")]
     DiskFailed(String),
+    #[error(
+        "the node's data was corrupt, and it is copying its partitions from other replicas; if they are gone, \
+         restore a backup, or accept the loss with `sojourn node serve-alone`"
+    )]
+    Rebuilding,
     #[error("the background worker {0:?} has stopped; restart the node")]
     WorkerStopped(&'static str),
     #[error("the node is excluded from its region's in-sync set ({})", fault_label(*.0))]
@@ -58,7 +63,7 @@ impl Problem {
         match self {
             Self::Clock(ClockError::Off { .. }) => Some(NodeFault::Clock),
             Self::CertificateExpired | Self::CertificateNotYetValid => Some(NodeFault::Certificate),
-            Self::DiskFailed(_) => Some(NodeFault::Disk),
+            Self::DiskFailed(_) | Self::Rebuilding => Some(NodeFault::Disk),
             Self::WorkerStopped(_) => Some(NodeFault::Worker),
             _ => None,
         }

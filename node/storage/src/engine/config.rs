@@ -82,10 +82,7 @@ pub struct EngineConfig {
     /// milliseconds. The default is 600,000.
     pub sweep_interval_ms: u64,
     /// The minimum size of a record for which a checkpoint may write only the changed fields (a delta), in
-    /// bytes. Smaller records are always written in full. The default is 4 KiB.
-    ///
-    /// It must not change for an existing data directory, because smaller records are read without checking
-    /// for a delta.
+    /// bytes. Smaller records are written in full, unless they were only touched. The default is 4 KiB.
     #[serde(skip)]
     pub base_bytes_min: usize,
     /// The maximum size of a delta (a record's changed fields, stored separately), as a percentage of the

@@ -17,6 +17,7 @@
 //! | `cleanup` | Removes expired sessions, idle sessions and released partitions. |
 //! | `disk` | Runs blocking store operations, and handles corrupt records. |
 
+mod backlogs;
 mod checkpoint;
 mod cleanup;
 mod clock;

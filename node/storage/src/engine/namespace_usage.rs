@@ -17,6 +17,12 @@ pub struct NamespaceUsage {
     pub bytes: u64,
 }
 
+impl NamespaceUsage {
+    pub(super) fn of_record(record: &[u8]) -> Self {
+        Self { sessions: 1, bytes: record.len() as u64 }
+    }
+}
+
 pub(super) type UsageByNamespace = BTreeMap<Box<str>, NamespaceUsage>;
 
 /// The estimated number and total size of each namespace's sessions, per partition and for the whole node.
@@ -27,7 +33,7 @@ pub(super) struct NamespaceUsageTracker {
 }
 
 impl NamespaceUsageTracker {
-    /// Replaces a partition's usage estimates with the exact counts from a full scan of that partition.
+    /// Replaces a partition's usage estimates with the counts from a sweep of that partition.
     pub(super) fn set_partition_usage(&mut self, partition: Partition, counts: UsageByNamespace) {
         for (namespace, previous) in self.usage_by_partition.remove(&partition).unwrap_or_default() {
             subtract_usage(&mut self.total_usage, &namespace, previous);
@@ -79,7 +85,7 @@ pub(super) fn add_usage(counts: &mut UsageByNamespace, namespace: &str, added: N
     (usage.sessions, usage.bytes) = (usage.sessions + added.sessions, usage.bytes + added.bytes);
 }
 
-fn subtract_usage(counts: &mut UsageByNamespace, namespace: &str, removed: NamespaceUsage) {
+pub(super) fn subtract_usage(counts: &mut UsageByNamespace, namespace: &str, removed: NamespaceUsage) {
     let Some(usage) = counts.get_mut(namespace) else { return };
     usage.sessions = usage.sessions.saturating_sub(removed.sessions);
     usage.bytes = usage.bytes.saturating_sub(removed.bytes);

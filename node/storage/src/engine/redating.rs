@@ -15,9 +15,9 @@ use sojourn_model::session::{Key, Partition, Session, VersionVector};
 use sojourn_model::validate::replicated::newest_hlc;
 
 use super::log::{LogEntryView, read_block};
+use super::partition::ScanScope;
 use super::partition::deltas::ChangedRecordParts;
 use super::partition::{CacheLookup, PartitionState};
-use super::read::ScanScope;
 use super::shared::EngineShared;
 use super::{Engine, EngineError};
 

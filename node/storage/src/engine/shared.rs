@@ -1,7 +1,7 @@
 //! The state that is shared between the engine's request handlers and its background workers.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use sojourn_base::env::Environment;
@@ -96,6 +96,8 @@ pub(super) struct EngineShared {
     pub(super) caught_up_status_expiry: CaughtUpStatusExpiry,
     /// When the outstanding log write began, on the monotonic clock.
     pub(super) log_write_started_at: Mutex<Option<std::time::Duration>>,
+    pub(super) is_rebuilding: AtomicBool,
+    pub(super) backlogs_at_startup: Vec<u8>,
     pub(super) rollback_detector: DiskRollbackDetector,
     pub(super) namespace_usage_tracker: Mutex<NamespaceUsageTracker>,
     pub(super) checkpoint_request_notify: Notify,

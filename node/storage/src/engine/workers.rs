@@ -13,6 +13,7 @@ use super::cleanup::release;
 use super::cleanup::schedule::ExpiredRecordSweepSchedule;
 use super::error::EngineError;
 use super::shared::EngineShared;
+use super::write::ttl_refresh::release_lazy_writes_when_due;
 
 /// How often to check for deferred writes that can now be applied, in milliseconds. A replicated write is
 /// deferred while its timestamp is too far ahead of the wall clock.
@@ -34,6 +35,11 @@ impl Engine {
             apply_future_dated_writes_when_due(Arc::clone(shared)),
         );
         spawn.spawn_worker_until("engine removal", stop, run_sweep_loop(Arc::clone(shared)));
+        spawn.spawn_worker_until(
+            "engine lazy writes",
+            stop,
+            release_lazy_writes_when_due(Arc::clone(shared)),
+        );
         let uncleared = shared.partitions_pending_cleanup();
         if !uncleared.is_empty() {
             shared.spawn_worker(
@@ -89,6 +95,12 @@ async fn run_log_writer(shared: Arc<EngineShared>) {
             _ = ticks.tick() => true,
             () = shared.log.wait_for_writer_wakeup() => false,
         };
+        if let Err(error) = shared.store.check_health() {
+            // An error means that the engine has stopped.
+            let _ =
+                shared.run_blocking(move |shared| shared.log.fail_and_flush(&*shared.store, &error)).await;
+            return;
+        }
         let Some(work) = shared.log.take_next_disk_write_job(is_tick) else { continue };
         let write = shared.run_blocking(move |shared| shared.log.run_write_job(&*shared.store, &work));
         let write = shared.time_log_write(write);
@@ -143,6 +155,8 @@ async fn run_checkpoint_loop(shared: Arc<EngineShared>) {
         pacing = shared.new_checkpoint_pacing();
         if let Err(error) = shared.run_checkpoint().await {
             sojourn_base::error!(%error, "checkpoint failed");
+            // Without checkpoints, writes would soon stall. A failed log makes the node restart itself.
+            shared.log.mark_failed(&error.to_string());
             return;
         }
         // The checkpoint has unpinned the records that it wrote, so they can now be evicted.

@@ -15,6 +15,7 @@ mod sled_store;
 mod contract;
 
 pub use config::StoreConfig;
+pub(crate) use encryption::ENCRYPTION_OVERHEAD_BYTES;
 pub use encryption::{DiskKeys, EncryptedStore};
 pub use error::StoreError;
 pub use format::check_and_upgrade_format_version;
@@ -87,6 +88,10 @@ impl Batch {
     }
 }
 
+/// Unstable. The consecutive parts of one batch, which must not change the replication log.
+#[doc(hidden)]
+pub type BatchParts<'a> = &'a mut dyn Iterator<Item = Result<Batch, StoreError>>;
+
 /// A key and its value, as returned by a scan.
 pub type KeyValuePair = (Vec<u8>, Vec<u8>);
 
@@ -115,6 +120,17 @@ pub trait Store: Send + Sync + 'static {
     /// each one, with the number of changes written so far. `on_progress` must not use the store.
     fn apply_with_progress(&self, batch: Batch, _on_progress: &dyn Fn(usize)) -> Result<(), StoreError> {
         self.apply(batch)
+    }
+
+    /// Unstable. Applies a batch that is too large to be in memory as a whole. A crash keeps all parts or none. Calls
+    /// `on_readable` once per part, when reads see that part. Neither argument may write to the store.
+    #[doc(hidden)]
+    fn apply_in_parts(&self, parts: BatchParts<'_>, on_readable: &mut dyn FnMut()) -> Result<(), StoreError> {
+        let parts: Vec<Batch> = parts.collect::<Result<_, _>>()?;
+        let part_count = parts.len();
+        self.apply(Batch { changes: parts.into_iter().flat_map(|part| part.changes).collect() })?;
+        (0..part_count).for_each(|_| on_readable());
+        Ok(())
     }
 
     /// Returns up to `items_max` entries with `from <= key < to`, in ascending key order.
@@ -148,5 +164,30 @@ pub trait Store: Send + Sync + 'static {
     /// compact.
     fn compactions(&self) -> u64 {
         0
+    }
+
+    /// Unstable. Returns the error after which the store has stopped writing, also if its own maintenance caused it.
+    /// Does not block.
+    #[doc(hidden)]
+    fn check_health(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// Unstable. Returns the log blocks that were synced and not released, if the store keeps track of them.
+    #[doc(hidden)]
+    fn required_log_blocks(&self) -> std::ops::Range<u64> {
+        0..0
+    }
+
+    /// Unstable. Records that recovery no longer needs the log before `block`.
+    #[doc(hidden)]
+    fn release_log_blocks_before(&self, _block: u64) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// Unstable. Returns the number of corrupt databases that repairs have set aside, and nobody has deleted.
+    #[doc(hidden)]
+    fn corrupt_database_count(&self) -> Result<u64, StoreError> {
+        Ok(0)
     }
 }

@@ -9,6 +9,7 @@
 //! | 5 | 17293d7, through its Redis port; see `redis_keys` | killed |
 //! | 6 | 39dc828 | killed |
 //! | 7 | 08c6f67b, after it imported conflicting logins and a full user record from two of its regions | killed |
+//! | 8 | c76cfada | killed |
 //!
 //! Each `data.tar.gz` is the data directory of node eu-1 from `sojourn up --regions eu --nodes 1`, with a
 //! cluster key of 32 bytes 0x5a. `sessions.json` lists the sessions created in it, and the time at which the
@@ -93,6 +94,11 @@ async fn opens_format_6_without_data_loss() {
 #[tokio::test(flavor = "multi_thread")]
 async fn opens_format_7_without_data_loss() {
     assert_opens_without_data_loss("format_7").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn opens_format_8_without_data_loss() {
+    assert_opens_without_data_loss("format_8").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -15,6 +15,9 @@ const RECORDS_PER_SCAN_BATCH: usize = 256;
 /// The maximum number of expired sessions that one scan returns. The rest are left for the next scan.
 const EXPIRIES_PER_SCAN_MAX: usize = 16_384;
 
+/// A scan reads only those sessions from disk that expire within this time. Another scan must then follow.
+const LOOKAHEAD_MS: u64 = 60_000;
+
 /// The result of scanning one partition for expired sessions.
 pub(super) struct ExpiryScanResult {
     /// The expiry time and key of each session that has expired since the previous scan, ordered by time.
@@ -32,7 +35,7 @@ impl ExpiryScanResult {
         Self {
             expiry_times_and_session_keys: BTreeSet::new(),
             scan_complete_up_to,
-            next_expiry_at_ms: u64::MAX,
+            next_expiry_at_ms: scan_complete_up_to.ms.saturating_add(LOOKAHEAD_MS),
         }
     }
 
@@ -78,6 +81,7 @@ impl SessionRequestService {
         until: ExpiryEventPosition,
     ) -> Result<ExpiryScanResult, EngineError> {
         let mut scan = ExpiryScanResult::new(until);
+        let horizon_ms = scan.next_expiry_at_ms;
         let mut check_record = |key: Key, state: &Bytes| {
             let view = SessionView::open(state, &self.coordinator.decode_limits).ok();
             if let Some(view) = view.filter(|view| view.namespace() == namespace) {
@@ -91,7 +95,13 @@ impl SessionRequestService {
                 }
             }
             None => {
-                self.for_each_record_not_yet_reported(partition, reported_until, &mut check_record).await?
+                self.for_each_record_not_yet_reported(
+                    partition,
+                    reported_until,
+                    horizon_ms,
+                    &mut check_record,
+                )
+                .await?
             }
         }
         // Check the removed sessions last. A record that is removed during the scan then appears in at least
@@ -109,11 +119,12 @@ impl SessionRequestService {
         Ok(scan)
     }
 
-    /// Visits every record whose expiry may come after `reported_until`, and possibly others.
+    /// Visits every record whose expiry may come between `reported_until` and `horizon_ms`, and possibly others.
     async fn for_each_record_not_yet_reported(
         &self,
         partition: Partition,
         reported_until: ExpiryEventPosition,
+        horizon_ms: u64,
         visit: &mut (impl FnMut(Key, &Bytes) + Send),
     ) -> Result<(), EngineError> {
         let engine = &self.coordinator.engine;
@@ -122,7 +133,7 @@ impl SessionRequestService {
         let mut after = None;
         loop {
             let page = engine
-                .scan_without_cold_tombstones(partition, expired_by_ms, after, RECORDS_PER_SCAN_BATCH)
+                .scan_expiring(partition, (expired_by_ms, horizon_ms), after, RECORDS_PER_SCAN_BATCH)
                 .await?;
             page.iter().for_each(|(key, state)| visit(*key, state));
             match page.last().filter(|_| page.len() == RECORDS_PER_SCAN_BATCH) {

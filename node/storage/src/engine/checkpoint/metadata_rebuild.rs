@@ -9,14 +9,16 @@ use sojourn_model::session::{DecodeLimits, Partition, Session, SessionValidity};
 use crate::engine::disk::salvage;
 use crate::engine::partition::metadata::PartitionMetadata;
 use crate::store::keys::{RecordKey, StoreKey};
-use crate::store::{Store, StoreError, Tree};
+use crate::store::{Batch, Store, StoreError, Tree};
 
 /// The number of records to read from the store at a time.
 const RECORDS_PER_PAGE: usize = 256;
 
+/// Deletes the records for which `must_discard` returns true.
 pub(super) fn rebuild_partition_metadata(
     store: &dyn Store,
     partition: Partition,
+    must_discard: impl Fn(&Session) -> bool,
 ) -> Result<PartitionMetadata, StoreError> {
     let mut metadata = PartitionMetadata { needs_digest_rebuild: true, ..PartitionMetadata::default() };
     let mut after = None;
@@ -37,11 +39,16 @@ pub(super) fn rebuild_partition_metadata(
             // A corrupt record is counted here, and quarantined later when the digest rebuild reads it.
             let session =
                 state.and_then(|state| Session::decode(&state.into(), &DecodeLimits::default()).ok());
+            after = Some(key);
+            if session.as_ref().is_some_and(&must_discard) {
+                let changes = [Tree::Records, Tree::Deltas].map(|tree| (tree, store_key.clone(), None));
+                store.apply(Batch { changes: changes.into() })?;
+                continue;
+            }
             if session.is_some_and(|session| session.liveness(0) == SessionValidity::Partial) {
                 metadata.incomplete_record_keys.insert(key);
             }
             metadata.digest.records += 1;
-            after = Some(key);
         }
     }
 }

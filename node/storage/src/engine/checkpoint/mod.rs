@@ -10,6 +10,7 @@ mod incarnation;
 mod metadata_rebuild;
 mod open;
 pub(super) mod progress;
+mod rebuild;
 mod records;
 mod replay;
 pub(super) mod rollback;
@@ -30,8 +31,7 @@ use crate::engine::shared::{EngineShared, SharedPartitionState};
 const TIMER_TICKS_BETWEEN_CHECKPOINTS_MAX: u32 = 12;
 
 /// Under load, a checkpoint runs once the log has grown by this multiple of the size of the changed records.
-/// It does not run sooner, because writing a byte to the database takes several times as long as writing it
-/// to the log.
+/// It does not run sooner, so that a record that changes often is not written every time.
 const CHECKPOINT_AT_LOG_TO_DIRTY_RATIO: u64 = 4;
 
 /// The approximate number of groups into which a checkpoint divides the partitions. The groups are
@@ -112,15 +112,8 @@ impl EngineShared {
                         shared.report_checkpoint_progress(unwritten_bytes + remaining_bytes);
                     })
                 };
-                let written = self.run_store_operation(write).await?;
-                assert!(
-                    written.has_passed_self_check,
-                    "a record merged with its delta differs from the session"
-                );
-                self.with_partition_lock(cell, |state| {
-                    state.finish_checkpoint(written.changed_fields_by_record_key);
-                    state.evict_stored_tombstones(written.tombstones);
-                });
+                let are_deltas_correct = self.run_store_operation(write).await?;
+                assert!(are_deltas_correct, "a record merged with its delta differs from the session");
                 self.report_checkpoint_progress(unwritten_bytes);
                 written_cells.push(cell);
             }
@@ -177,13 +170,17 @@ impl EngineShared {
         // Read this before inspecting the partitions. Entries that are appended in the meantime go into this
         // block or later ones, which are kept.
         let newest = self.log.newest_block_number().unwrap_or_default();
+        let end = newest.max(self.log.first_unsynced_block());
         let oldest_needed = self
             .partition_states
             .iter()
             .filter_map(|cell| cell.state.lock().oldest_block_needed_for_recovery())
-            .fold(newest, u64::min);
+            .fold(end, u64::min);
         let oldest_remaining = self
-            .run_store_operation(move |shared| shared.log.truncate(&*shared.store, oldest_needed))
+            .run_store_operation(move |shared| {
+                shared.store.release_log_blocks_before(oldest_needed)?;
+                shared.log.truncate(&*shared.store, oldest_needed.min(newest))
+            })
             .await?;
         if let Some(oldest_remaining) = oldest_remaining {
             self.partition_states.iter().for_each(|cell| {

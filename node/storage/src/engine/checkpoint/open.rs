@@ -8,13 +8,15 @@ use parking_lot::Mutex;
 use sojourn_base::env::{Clock, Environment};
 use sojourn_model::session::hlc::timestamp_from_wall_ms;
 use sojourn_model::session::retention::is_older_than_retention;
-use sojourn_model::session::{DecodeLimits, Hlc, Partition};
+use sojourn_model::session::{DecodeLimits, Hlc, Partition, Session};
+use sojourn_model::validate::replicated::newest_hlc;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::incarnation::{advance_incarnation, record_startup_time};
 use super::metadata_rebuild::rebuild_partition_metadata;
 use super::progress::CheckpointProgress;
+use super::rebuild::{DataLoss, detect_data_loss};
 use super::rollback::{DiskHighWaterMark, DiskRollbackDetector, take_rollback_marker};
 use super::stored_log::StoredLogSummary;
 use crate::engine::clock::WallClockValidator;
@@ -34,7 +36,7 @@ use crate::engine::shared::{EngineShared, SharedPartitionState, WriteThrottle};
 use crate::engine::stats::EngineMetricCounters;
 use crate::engine::write::stalled::StalledWriteQueue;
 use crate::engine::{Engine, EngineConfig};
-use crate::store::keys::{Incarnation, PartitionKey, StoreKey, StoreMetadataValue};
+use crate::store::keys::{BACKLOGS_KEY, Incarnation, PartitionKey, StoreKey, StoreMetadataValue};
 use crate::store::{Store, StoreError, Tree};
 
 impl Engine {
@@ -53,9 +55,14 @@ impl Engine {
         config.validate()?;
         let rollback = take_rollback_marker(&*store)?;
         let earlier_incarnation = Incarnation::get(&*store)?.map_or(0, |earlier| earlier.0);
-        let partition_states = load_partitions(&*store, &config, &*env.clock)?;
+
+        let backlogs_at_startup = store.get(Tree::Meta, &BACKLOGS_KEY)?.unwrap_or_default();
+
         let StoredLogSummary { block_sizes, next_block_number, highest_timestamp } =
             StoredLogSummary::scan_and_delete_corrupt_blocks(&*store)?;
+        let data_loss = detect_data_loss(&*store, &block_sizes)?;
+        let has_lost_records = data_loss == Some(DataLoss::UnknownRecords);
+        let partition_states = load_partitions(&*store, &config, &*env.clock, has_lost_records)?;
         let logout_and_policy_change_filter = partition_states
             .last()
             .map(|global| global.state.lock().init_logout_and_policy_change_filter())
@@ -83,6 +90,8 @@ impl Engine {
             incomplete_record_fetch_queue: Arc::default(),
             idle_session_queue: Arc::default(),
             ending_queue: Arc::default(),
+            is_rebuilding: data_loss.is_some().into(),
+            backlogs_at_startup,
             foreign_write_count: AtomicU64::new(0),
             displaced_records: Mutex::new(DisplacedRecords::load(&*store)?),
             serving_majority: Mutex::default(),
@@ -133,6 +142,7 @@ impl Engine {
                 .keys()
                 .filter(|block| !sojourn_model::injected_bug!(ReplayDropsLastBlock) || Some(*block) != last)
                 .copied(),
+            has_lost_records,
         )?;
         shared.resume_incomplete_records()?;
         Ok(Arc::new(Self { shared: Arc::new(shared) }))
@@ -173,6 +183,7 @@ fn load_partitions(
     store: &dyn Store,
     config: &EngineConfig,
     clock: &dyn Clock,
+    has_lost_records: bool,
 ) -> Result<Vec<SharedPartitionState>, EngineError> {
     let range = PartitionKey::range_of_all_partitions();
     let count = config.partitions().count();
@@ -203,6 +214,7 @@ fn load_partitions(
                 StoredPartition::StoredOnThisNode(Box::new(rebuild_partition_metadata(
                     store,
                     Partition(number),
+                    |_| false,
                 )?))
             }
         };
@@ -211,6 +223,14 @@ fn load_partitions(
             metadata.received_dots.reset_rejection_timestamps(clock.wall_ms());
             metadata.writes_awaiting_log_entries.reset_arrival_deadlines(clock.monotonic());
         }
+    }
+    for (partition, slot) in config.partitions().zip(&mut stored).filter(|_| has_lost_records) {
+        // An outdated record could revive a key whose tombstone the peers have collected. They have every other record of that age.
+        let is_too_old =
+            |session: &Session| is_older_than_retention(newest_hlc(session) >> 16, clock.wall_ms());
+        *slot = StoredPartition::StoredOnThisNode(Box::new(rebuild_partition_metadata(
+            store, partition, is_too_old,
+        )?));
     }
     let cell = |(partition, stored)| {
         let range = PartitionKeyRange::for_partition(partition, config.partition_count);

@@ -1,98 +1,112 @@
 //! Writes a checkpoint's records to the store, either in full or as deltas against their last full copies.
 
+use std::cell::RefCell;
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use sojourn_model::session::codec::excerpt;
-use sojourn_model::session::{Key, Partition, Session};
+use sojourn_model::session::{Partition, Session, SessionView};
 
-use crate::engine::partition::deltas::{ChangedRecordParts, FieldNames, RecordDeltaState};
-use crate::engine::partition::{CheckpointSnapshot, DirtyRecord, Tombstone};
+use crate::engine::partition::deltas::FieldNames;
+use crate::engine::partition::{
+    CACHE_SLOT_OVERHEAD_BYTES, CheckpointSnapshot, DirtyRecord, PartitionState, WrittenRecord,
+};
 use crate::engine::shared::EngineShared;
 use crate::store::keys::{PartitionKey, RecordKey, StoreKey};
-use crate::store::{StoreError, Tree};
+use crate::store::{Batch, ENCRYPTION_OVERHEAD_BYTES, StoreError, Tree};
 
-/// What a checkpoint has written for one partition.
-pub(super) struct WrittenPartition {
-    pub(super) tombstones: Vec<(Key, Tombstone)>,
-    /// The records for which only the changed fields (a delta) were written, with the names of those fields.
-    pub(super) changed_fields_by_record_key: Vec<(Key, FieldNames)>,
-    /// The result of a self-check: whether merging each delta into the full record on disk gives the current
-    /// record. Always `true` if the `verify_excerpts` test setting is off.
-    pub(super) has_passed_self_check: bool,
-}
+/// Records are copied, written and unpinned in parts of this size. One partition has all users' records, so it can
+/// make up most of the cache.
+const PART_BYTES: usize = 128 << 10;
 
 impl EngineShared {
-    /// Writes a partition's changed records and metadata to the store in one batch. Blocks on disk I/O.
-    /// Meanwhile, `on_progress` receives estimates of how many of the snapshot's dirty bytes remain.
+    /// Writes a partition's changed records and metadata atomically. Blocks on disk I/O. After each part,
+    /// `on_progress` receives how many of the snapshot's dirty bytes remain.
+    ///
+    /// Returns whether every delta has passed the self-check that `verify_excerpts` enables.
     pub(super) fn write_partition_snapshot(
         &self,
         partition: Partition,
-        snapshot: CheckpointSnapshot,
+        mut snapshot: CheckpointSnapshot,
         on_progress: impl Fn(usize),
-    ) -> Result<WrittenPartition, StoreError> {
-        let mut batch = snapshot.batch;
-        let mut changed_fields_by_record_key = Vec::new();
-        let mut tombstones = Vec::new();
-        let mut has_passed_self_check = true;
-        for DirtyRecord { key, encoded_record, delta_state } in snapshot.dirty_records {
-            let store_key = RecordKey { partition, key }.encode();
-            let tombstone = encoded_record.as_ref().and_then(|record| self.as_tombstone(key, record));
-            tombstones.extend(tombstone.map(|tombstone| (key, tombstone)));
-            let delta = encoded_record
-                .as_ref()
-                .zip(delta_state.as_ref())
-                .and_then(|(encoded_record, delta_state)| self.encode_delta(encoded_record, delta_state));
-            if let Some((delta, entries)) = delta {
-                has_passed_self_check &= !self.config.verify_excerpts
-                    || self.stored_record_plus_delta_equals(&store_key, &delta, encoded_record.as_ref());
-                batch.put(Tree::Deltas, store_key, delta);
-                changed_fields_by_record_key.push((key, entries));
-                continue;
+    ) -> Result<bool, StoreError> {
+        let Some(cell) = self.partition_cell(partition) else { return Ok(true) };
+        snapshot.batch.put(Tree::Partitions, PartitionKey(partition).encode(), snapshot.encoded_metadata);
+        let mut records = snapshot.dirty_records.into_iter();
+        let mut are_deltas_correct = true;
+        let unconfirmed_parts = RefCell::new(VecDeque::new());
+        let parts = std::iter::from_fn(|| {
+            let mut batch = Batch::default();
+            let mut written = Vec::new();
+            let mut bytes = 0;
+            while bytes < PART_BYTES
+                && let Some(record) = records.next()
+            {
+                bytes += CACHE_SLOT_OVERHEAD_BYTES + record.encoded_record.as_ref().map_or(0, Bytes::len);
+                written.push(self.add_record(&mut batch, partition, record, &mut are_deltas_correct));
             }
-            // Remove the old delta in the same batch. Otherwise, a later read would merge it into the new
-            // full copy.
-            if delta_state.is_some_and(|delta_state| delta_state.has_stored_delta) {
-                batch.remove(Tree::Deltas, store_key.clone());
-            }
-            match encoded_record {
-                Some(encoded_record) => batch.put(Tree::Records, store_key, encoded_record),
-                None => batch.remove(Tree::Records, store_key),
-            }
-        }
-        batch.put(Tree::Partitions, PartitionKey(partition).encode(), snapshot.encoded_metadata);
-        let bytes_per_change = snapshot.dirty_bytes / batch.changes.len();
-        self.store.apply_with_progress(batch, &|change_count| {
-            on_progress(snapshot.dirty_bytes.saturating_sub(change_count * bytes_per_change));
+            unconfirmed_parts.borrow_mut().push_back((written, bytes));
+            (bytes > 0).then_some(batch)
+        });
+        self.store.apply_in_parts(&mut parts.chain([snapshot.batch]).map(Ok), &mut || {
+            let (written, bytes) = unconfirmed_parts.borrow_mut().pop_front().unwrap_or_default();
+            self.with_partition_lock(cell, |state| {
+                written.into_iter().for_each(|it| state.on_record_written(it))
+            });
+            snapshot.dirty_bytes = snapshot.dirty_bytes.saturating_sub(bytes);
+            on_progress(snapshot.dirty_bytes);
         })?;
-        Ok(WrittenPartition { tombstones, changed_fields_by_record_key, has_passed_self_check })
+        self.with_partition_lock(cell, PartitionState::finish_checkpoint);
+        Ok(are_deltas_correct)
     }
 
-    /// Returns whether merging the changed fields in `delta` into the record that is stored at `store_key`
-    /// yields exactly `state`.
-    fn stored_record_plus_delta_equals(
+    fn add_record(
         &self,
-        store_key: &[u8],
-        delta: &Bytes,
-        state: Option<&Bytes>,
-    ) -> bool {
+        batch: &mut Batch,
+        partition: Partition,
+        DirtyRecord { key, encoded_record, allows_delta, delta_fields }: DirtyRecord,
+        are_deltas_correct: &mut bool,
+    ) -> WrittenRecord {
+        let store_key = RecordKey { partition, key }.encode();
+        if let Some(record) = encoded_record.as_ref().filter(|_| allows_delta)
+            && let Some(delta) =
+                self.encode_delta(record, delta_fields.as_deref().unwrap_or(&FieldNames::default()))
+        {
+            *are_deltas_correct &= !self.config.verify_excerpts
+                || self.stored_record_plus_delta_equals(&store_key, &delta, record);
+            batch.put(Tree::Deltas, store_key, copy_for_encryption(&delta));
+            return WrittenRecord { key, delta_fields, is_tombstone: false };
+        }
+        // A later read would merge an old delta into the new full copy. Removing an absent key writes nothing.
+        batch.remove(Tree::Deltas, store_key.clone());
+        batch.changes.push((Tree::Records, store_key, encoded_record.as_deref().map(copy_for_encryption)));
+        // Policies and principals stay cached, because requests for other sessions read them.
+        let is_tombstone = !self.is_global(key)
+            && encoded_record.is_some_and(|it| {
+                SessionView::open(&it, &self.decode_limits).is_ok_and(|view| view.has_ended())
+            });
+        WrittenRecord { key, delta_fields: None, is_tombstone }
+    }
+
+    fn stored_record_plus_delta_equals(&self, store_key: &[u8], delta: &Bytes, record: &Bytes) -> bool {
         // A failed read says nothing about the delta, so it does not count as a mismatch.
         let Ok(Some(base)) = self.store.get(Tree::Records, store_key) else { return true };
         let merged = Session::decode_and_merge([&Bytes::from(base), delta], &self.decode_limits);
-        merged.ok().flatten().map(|session| session.encode()).as_ref() == state
+        merged.ok().flatten().is_some_and(|session| session.encode() == record)
     }
 
-    /// Encodes the changed fields of a large record as a delta, which is stored next to the record's last
-    /// full copy. Returns `None` if the record should be written in full, because a delta cannot express the
-    /// change or would save too little space.
-    fn encode_delta(&self, state: &Bytes, delta_state: &RecordDeltaState) -> Option<(Bytes, FieldNames)> {
-        let ChangedRecordParts::Fields(entries) = &delta_state.changed_parts else { return None };
-        if state.len() < self.config.base_bytes_min {
-            return None;
-        }
+    /// Encodes `fields`, the idle timeout and the time of last use. Returns `None` if that would save too little space.
+    fn encode_delta(&self, record: &Bytes, fields: &FieldNames) -> Option<Bytes> {
         // Decoding is not expected to fail, because the record was validated when it entered memory.
         let delta =
-            excerpt::extract_selected_entries(state, &entries.to_entry_selection(), &self.decode_limits)
-                .ok()??
-                .encode();
-        (delta.len() * 100 <= state.len() * self.config.delta_percent_max).then(|| (delta, entries.clone()))
+            excerpt::extract_selected_entries(record, &fields.to_entry_selection(), &self.decode_limits);
+        let delta = delta.ok()??.encode();
+        (delta.len() * 100 <= record.len() * self.config.delta_percent_max).then_some(delta)
     }
+}
+
+fn copy_for_encryption(value: &[u8]) -> Vec<u8> {
+    let mut copy = Vec::with_capacity(value.len() + ENCRYPTION_OVERHEAD_BYTES);
+    copy.extend_from_slice(value);
+    copy
 }

@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use sojourn_model::session::Session;
+use sojourn_model::session::retention::is_older_than_retention;
 
 use crate::engine::disk::corrupt_record_error;
 use crate::engine::error::EngineError;
 use crate::engine::log::{LogEntry, read_block};
-use crate::engine::partition::{CacheLookup, PartitionState};
+use crate::engine::partition::{CacheLookup, LoadedRecord, PartitionState};
 use crate::engine::remote::merge::{MergeOutcome, PendingRecordChange};
 use crate::engine::shared::{EngineShared, SharedPartitionState};
 use crate::store::StoreError;
@@ -14,9 +15,19 @@ use crate::store::StoreError;
 impl EngineShared {
     /// Replays the log blocks whose numbers are in `blocks`, which restores the writes that were logged after
     /// the last checkpoint.
-    pub(super) fn replay_log(&self, blocks: impl Iterator<Item = u64>) -> Result<(), EngineError> {
+    pub(super) fn replay_log(
+        &self,
+        blocks: impl Iterator<Item = u64>,
+        has_lost_records: bool,
+    ) -> Result<(), EngineError> {
         for number in blocks {
             let Some(block) = read_block(&*self.store, number)? else { continue };
+            // A rebuild replays the whole log. Peers may have collected the tombstones that followed such old entries.
+            if has_lost_records
+                && is_older_than_retention(block.highest_timestamp >> 16, self.env.clock.wall_ms())
+            {
+                continue;
+            }
             for entry in block.entries() {
                 let (_, cell) = self.partition_cell_for_key(&entry.record_key)?;
                 self.replay_entry(cell, &entry.to_entry(), number)?;
@@ -101,7 +112,11 @@ impl EngineShared {
                 CacheLookup::Absent | CacheLookup::LostAwaitingRepair => return Ok(None),
                 CacheLookup::CacheMiss { evictions_before_disk_read } => {
                     let read_outcome = self.read_stored_record(entry.key)?;
-                    loaded = Some(self.to_loaded_record(entry.key, read_outcome, evictions_before_disk_read));
+                    loaded = Some(LoadedRecord {
+                        key: entry.key,
+                        read_outcome,
+                        eviction_count_before_read: evictions_before_disk_read,
+                    });
                 }
             }
         }

@@ -70,6 +70,9 @@ impl StoredLogSummary {
         if !removals.changes.is_empty() {
             store.apply(removals)?;
         }
+        // The numbers of lost blocks must not be reused.
+        let required = store.required_log_blocks();
+        log.next_block_number = log.next_block_number.max(required.start).max(required.end);
         Ok(log)
     }
 }

@@ -192,13 +192,9 @@ impl EngineShared {
                 RECORD_DELETES_PER_BATCH_MAX,
             )?;
             let mut batch = Batch::default();
-            for (store_key, state) in &records {
+            for (store_key, _) in &records {
                 batch.remove(Tree::Records, store_key.clone());
-                // Only a large record can have a delta. An unreadable record has an unknown size, so it may
-                // have one too.
-                if state.as_ref().is_none_or(|state| state.len() >= shared.config.base_bytes_min) {
-                    batch.remove(Tree::Deltas, store_key.clone());
-                }
+                batch.remove(Tree::Deltas, store_key.clone());
             }
             if !records.is_empty() {
                 shared.store.apply(batch)?;

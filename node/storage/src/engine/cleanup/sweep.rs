@@ -8,10 +8,10 @@ use bytes::Bytes;
 use sojourn_model::session::{Key, Partition, SessionView};
 
 use crate::engine::error::EngineError;
-use crate::engine::namespace_usage::{NamespaceUsage, UsageByNamespace, add_usage};
+use crate::engine::namespace_usage::{NamespaceUsage, add_usage, subtract_usage};
+use crate::engine::partition::ScanScope;
 use crate::engine::partition::deltas::ChangedRecordParts;
 use crate::engine::partition::{CacheLookup, PartitionState};
-use crate::engine::read::ScanScope;
 use crate::engine::shared::{EngineShared, SharedPartitionState};
 
 /// The action that the periodic expiry scan (the sweep) takes for a record.
@@ -30,8 +30,8 @@ const RECORDS_PER_PAGE: usize = 256;
 
 impl EngineShared {
     /// Scans a partition and deletes its expired records. Sessions that appear idle are only queued, because
-    /// another replica may have seen a more recent use. Also evicts unused tombstones, recounts the
-    /// namespace usage, and rebuilds the Bloom filter of stored keys.
+    /// another replica may have seen a more recent use. Also evicts unused tombstones, and recounts the namespace usage.
+    /// Only the first sweep after startup reads records from disk that are not due.
     ///
     /// Deadlines are compared with `scheduled_start_ms`. That time is the same on all replicas, so they all
     /// delete the same records.
@@ -42,11 +42,27 @@ impl EngineShared {
     ) -> Result<(), EngineError> {
         let Some(cell) = self.partition_cell(partition) else { return Ok(()) };
         let mut after = None;
-        let mut live_usage = UsageByNamespace::new();
-        self.with_partition_lock(cell, PartitionState::begin_key_filter_rebuild);
+        let cold_usage = cell.state.lock().cold_usage();
+        let is_census = cold_usage.is_none();
+        let scope =
+            if is_census { ScanScope::AllRecords } else { ScanScope::DueBy { until_ms: scheduled_start_ms } };
+        let mut live_usage = cold_usage.unwrap_or_default();
         loop {
-            let page = self.scan_records(partition, ScanScope::AllRecords, after, RECORDS_PER_PAGE).await?;
-            self.with_partition_lock(cell, |state| state.add_records_to_key_filters(&page));
+            let use_page = |state: &mut PartitionState, page: &[(Key, Bytes)], end: &Option<Key>| {
+                if is_census {
+                    return state.advance_census(after, page, *end);
+                }
+                // These records are part of the cold usage, and are counted again below if they are still live.
+                for (_, record) in page.iter().filter(|(key, _)| !state.is_cached(key)) {
+                    if let Ok(view) = SessionView::open(record, &self.decode_limits)
+                        && !view.has_ended()
+                    {
+                        subtract_usage(&mut live_usage, view.namespace(), NamespaceUsage::of_record(record));
+                    }
+                }
+            };
+            let (page, end) =
+                self.read_record_page(partition, scope, after, RECORDS_PER_PAGE, use_page).await?;
             let Some(now_ms) = self.wall_ms_if_safe_for_deletion() else { return Ok(()) };
             let now_ms = now_ms.min(scheduled_start_ms);
             for (key, state) in &page {
@@ -54,21 +70,20 @@ impl EngineShared {
                 match self.choose_sweep_action(*key, &view, now_ms) {
                     SweepAction::DeleteRecord => self.remove_expired_record(cell, *key, now_ms).await?,
                     SweepAction::CheckIdleTimeoutWithPeers => self.idle_session_queue.push(*key),
+                    SweepAction::KeepRecord if self.is_global(*key) => {}
                     SweepAction::KeepRecord if view.has_ended() => {
-                        self.with_partition_lock(cell, |state| state.evict_tombstone_if_unused(key));
+                        self.with_partition_lock(cell, |state| state.evict_if_unused(key));
                     }
                     SweepAction::KeepRecord => {
-                        let session_usage = NamespaceUsage { sessions: 1, bytes: state.len() as u64 };
-                        add_usage(&mut live_usage, view.namespace(), session_usage);
+                        add_usage(&mut live_usage, view.namespace(), NamespaceUsage::of_record(state));
                     }
                 }
             }
-            match page.last().filter(|_| page.len() == RECORDS_PER_PAGE) {
-                Some((key, _)) => after = Some(*key),
-                None => break,
+            after = end;
+            if after.is_none() {
+                break;
             }
         }
-        self.with_partition_lock(cell, PartitionState::finish_key_filter_rebuild);
         // Skip the last partition. It is the global partition, which stores principals and policies instead
         // of sessions.
         if usize::from(partition.0) + 1 < self.partition_states.len() {

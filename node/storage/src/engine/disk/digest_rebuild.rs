@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sojourn_model::session::Partition;
 
 use crate::engine::error::EngineError;
-use crate::engine::read::ScanScope;
+use crate::engine::partition::ScanScope;
 use crate::engine::shared::{EngineShared, SharedPartitionState};
 
 /// The number of records to read and hash at a time.

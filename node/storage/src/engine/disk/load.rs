@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use sojourn_model::session::{DecodeError, Key, Partition, Session, SessionView};
+use sojourn_model::session::{DecodeError, Key, Session};
 use tokio::sync::oneshot;
 
 use crate::engine::error::EngineError;
-use crate::engine::partition::deltas::RecordDeltaState;
-use crate::engine::partition::{LoadedRecord, StoreReadOutcome, Tombstone};
+use crate::engine::partition::deltas::ChangedRecordParts;
+use crate::engine::partition::{LoadedRecord, StoreReadOutcome};
 use crate::engine::shared::EngineShared;
 use crate::store::keys::{RecordKey, StoreKey};
 use crate::store::{StoreError, Tree};
@@ -34,30 +34,7 @@ impl EngineShared {
             self.env.spawn.blocking(Box::new(move || shared.drain_read_queue()));
         }
         let stored = receive.await.map_err(|_| EngineError::not_ready("the storage engine has stopped"))?;
-        Ok(self.to_loaded_record(key, stored?, eviction_count_before_read))
-    }
-
-    pub(in crate::engine) fn to_loaded_record(
-        &self,
-        key: Key,
-        read_outcome: StoreReadOutcome,
-        eviction_count_before_read: u64,
-    ) -> LoadedRecord {
-        let tombstone = match &read_outcome {
-            StoreReadOutcome::Intact(record, _) => self.as_tombstone(key, record),
-            StoreReadOutcome::Absent | StoreReadOutcome::Corrupt => None,
-        };
-        LoadedRecord { key, read_outcome, tombstone, eviction_count_before_read }
-    }
-
-    /// Returns `Some` if `record` is a tombstone that need not stay in memory. Policies and principals never
-    /// count, because requests for other sessions read them.
-    pub(in crate::engine) fn as_tombstone(&self, key: Key, record: &Bytes) -> Option<Tombstone> {
-        let partition_count = self.config.partition_count;
-        if key.partition(partition_count) == Partition::global(partition_count) {
-            return None;
-        }
-        Tombstone::from_record(&SessionView::open(record, &self.decode_limits).ok()?)
+        Ok(LoadedRecord { key, read_outcome: stored?, eviction_count_before_read })
     }
 
     /// Serves queued reads until the queue is empty. Blocks on disk I/O.
@@ -106,7 +83,7 @@ impl EngineShared {
     fn classify_read_result(
         &self,
         key: Key,
-        read_result: Option<Result<(Bytes, Option<RecordDeltaState>), StoreError>>,
+        read_result: Option<Result<(Bytes, Option<ChangedRecordParts>), StoreError>>,
     ) -> Result<StoreReadOutcome, StoreError> {
         match read_result {
             None => Ok(StoreReadOutcome::Absent),
@@ -116,7 +93,7 @@ impl EngineShared {
         }
     }
 
-    /// Validates a stored record. For a large record, also reads and merges its delta, which stores the
+    /// Validates a stored record. Also reads and merges its delta, which stores the
     /// fields that changed after the record was last written in full. Blocks on disk I/O.
     ///
     /// A checkpoint may rewrite the record between the two reads, which makes the result stale. That is
@@ -126,18 +103,16 @@ impl EngineShared {
         &self,
         key: Key,
         state: Bytes,
-    ) -> Result<(Bytes, Option<RecordDeltaState>), StoreError> {
+    ) -> Result<(Bytes, Option<ChangedRecordParts>), StoreError> {
         let mut session = Session::decode(&state, &self.decode_limits).map_err(malformed_record_error)?;
-        if state.len() < self.config.base_bytes_min {
-            return Ok((state, None));
-        }
+        let is_large = state.len() >= self.config.base_bytes_min;
         let Some(delta) = self.store.get(Tree::Deltas, &self.store_key_for_record(key).encode())? else {
-            return Ok((state, Some(RecordDeltaState::from_stored_delta(None))));
+            return Ok((state, is_large.then(ChangedRecordParts::default)));
         };
         let delta = Session::decode(&delta.into(), &self.decode_limits).map_err(malformed_record_error)?;
-        let base = RecordDeltaState::from_stored_delta(Some(&delta));
+        let changed = ChangedRecordParts::from_session_change(&delta);
         session.merge(delta);
-        Ok((session.encode(), Some(base)))
+        Ok((session.encode(), (is_large || !changed.is_touch()).then_some(changed)))
     }
 
     fn report_corrupt_record(&self, key: Key, detail: &str) -> StoreReadOutcome {

@@ -10,6 +10,9 @@ use tokio::sync::Notify;
 use crate::engine::Engine;
 use crate::engine::log::LogEntry;
 
+/// The number of lazy entries that justifies a message of their own.
+const LAZY_ENTRIES_MAX: usize = 256;
+
 /// A size-limited ring buffer that keeps this node's recent writes until all subscribers have read them.
 #[derive(Debug)]
 pub(in crate::engine) struct CommitRingBuffer {
@@ -19,6 +22,7 @@ pub(in crate::engine) struct CommitRingBuffer {
     new_entry_notify: Notify,
     /// Notified when a write is added that other replicas must confirm.
     write_needs_replica_ack_notifier: Notify,
+    first_lazy_entry_notify: Notify,
     buffered_bytes_max: usize,
 }
 
@@ -27,6 +31,8 @@ struct CommitRingBufferState {
     /// The buffered entries with their sizes in bytes. Storing the size avoids reading an old entry just to
     /// drop it.
     entries: VecDeque<(Arc<LogEntry>, usize)>,
+    /// Later entries that readers do not see yet.
+    lazy_entries: Vec<Arc<LogEntry>>,
     buffered_bytes: usize,
     /// The position of the oldest buffered entry, counted from the first entry ever pushed.
     oldest_entry_position: u64,
@@ -55,6 +61,7 @@ impl CommitRingBuffer {
             has_readers: false.into(),
             new_entry_notify: Notify::new(),
             write_needs_replica_ack_notifier: Notify::new(),
+            first_lazy_entry_notify: Notify::new(),
             buffered_bytes_max,
         }
     }
@@ -68,21 +75,55 @@ impl CommitRingBuffer {
             return;
         }
         let entry = Arc::new(build_entry());
-        let bytes = entry.memory_bytes();
         let is_urgent = entry.ack;
-        let mut ring = self.state.lock();
-        // A reader waits only after it has consumed every entry, so other readers need no wakeup.
-        let has_waiting_reader = ring.reader_positions.values().any(|next| *next == ring.end_position());
-        ring.buffered_bytes += bytes;
-        ring.entries.push_back((entry, bytes));
-        ring.drop_oldest_while(|ring| ring.buffered_bytes > self.buffered_bytes_max);
-        drop(ring);
-        if has_waiting_reader {
-            self.new_entry_notify.notify_waiters();
-        }
+        self.publish(Some(entry));
         if is_urgent {
             // `notify_one` stores a permit, so it also wakes a reader that starts waiting later.
             self.write_needs_replica_ack_notifier.notify_one();
+        }
+    }
+
+    /// Adds a write that readers get together with the next one, or after [`Self::release_lazy_entries`].
+    pub(in crate::engine) fn push_lazily(&self, build_entry: impl FnOnce() -> LogEntry) {
+        if !self.has_readers.load(Ordering::Acquire) {
+            return;
+        }
+        let entry = Arc::new(build_entry());
+        let mut ring = self.state.lock();
+        ring.lazy_entries.push(entry);
+        let count = ring.lazy_entries.len();
+        drop(ring);
+        match count {
+            1 => self.first_lazy_entry_notify.notify_one(),
+            LAZY_ENTRIES_MAX => self.release_lazy_entries(),
+            _ => {}
+        }
+    }
+
+    pub(in crate::engine) async fn wait_for_lazy_entry(&self) {
+        self.first_lazy_entry_notify.notified().await;
+    }
+
+    pub(in crate::engine) fn release_lazy_entries(&self) {
+        self.publish(None);
+    }
+
+    fn publish(&self, newest: Option<Arc<LogEntry>>) {
+        let mut guard = self.state.lock();
+        let ring = &mut *guard;
+        let old_end = ring.end_position();
+        for entry in ring.lazy_entries.drain(..).chain(newest) {
+            let bytes = entry.memory_bytes();
+            ring.buffered_bytes += bytes;
+            ring.entries.push_back((entry, bytes));
+        }
+        ring.drop_oldest_while(|ring| ring.buffered_bytes > self.buffered_bytes_max);
+        // A reader waits only after it has consumed every entry, so other readers need no wakeup.
+        let must_wake =
+            ring.end_position() > old_end && ring.reader_positions.values().any(|next| *next == old_end);
+        drop(guard);
+        if must_wake {
+            self.new_entry_notify.notify_waiters();
         }
     }
 }

@@ -20,14 +20,23 @@ impl ReplicationLog {
     /// job also includes the partly filled current block, and syncs everything.
     pub(in crate::engine) fn take_next_disk_write_job(&self, flush_all: bool) -> Option<LogWriteJob> {
         let mut blocks = self.state.lock();
-        if blocks.has_failed {
-            return None;
-        }
+        if blocks.has_failed { None } else { self.take_job(&mut blocks, flush_all) }
+    }
+
+    /// Rejects further writes after a failure of the database, and saves those that were already acknowledged. Blocks
+    /// on disk I/O.
+    pub(in crate::engine) fn fail_and_flush(&self, store: &dyn Store, error: &StoreError) {
+        self.mark_failed(&error.to_string());
+        let job = self.take_job(&mut self.state.lock(), true);
+        job.inspect(|job| self.run_write_job(store, job));
+    }
+
+    fn take_job(&self, blocks: &mut LogState, flush_all: bool) -> Option<LogWriteJob> {
         let sync_wanted = std::mem::take(&mut blocks.is_sync_requested);
         let write_wanted = std::mem::take(&mut blocks.is_write_requested);
         // A waiting caller's entry may be in the open block, so close that block even if it is not full.
         if flush_all || sync_wanted || write_wanted {
-            self.close_open_block(&mut blocks);
+            self.close_open_block(blocks);
         }
         let unsynced = {
             let progress = self.writer_progress.borrow();

@@ -32,8 +32,8 @@ pub(super) struct CacheSlot {
     /// Whether this record's hash has yet to be added to the partition's digest. A record that is large or
     /// changes repeatedly is hashed only when the digest is next needed, instead of after every change.
     pub(super) is_missing_from_digest: bool,
-    /// Whether the record is a tombstone that is already in the store. Such a slot is never pinned.
-    pub(super) is_tombstone: bool,
+    /// Whether more than the idle timeout and the time of last use has changed since the last checkpoint began.
+    pub(super) has_changed_content: bool,
 }
 
 impl CacheSlot {
@@ -132,11 +132,23 @@ impl PartitionState {
         victim.map_or(0, |key| self.evict_cached_record(&key))
     }
 
+    /// Evicts a record that has no unsaved changes, unless it was used since the previous call.
+    pub(in crate::engine) fn evict_if_unused(&mut self, key: &Key) {
+        let Some(slot) = self.cache_slots.get_mut(key).filter(|slot| !slot.is_pinned) else { return };
+        if !std::mem::take(&mut slot.is_recently_used) {
+            self.evict_cached_record(key);
+        }
+    }
+
+    pub(in crate::engine) fn is_cached(&mut self, key: &Key) -> bool {
+        self.cache_slots.get_mut(key).is_some()
+    }
+
     pub(super) fn evict_cached_record(&mut self, key: &Key) -> usize {
         let Some(slot) = self.cache_slots.remove(key) else { return 0 };
         self.subtract_slot_from_totals(&slot);
-        if slot.is_tombstone {
-            self.evicted_tombstones.on_evicted();
+        if let Some(record) = &slot.encoded_record {
+            self.cold_records.add(key, record);
         }
         self.changed_field_tracker.untrack_record(key);
         self.eviction_history.add_evicted_key(*key);

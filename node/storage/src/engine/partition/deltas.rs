@@ -3,7 +3,7 @@
 //!
 //! The store keeps the last full copy of a large record (the base), and a delta. The delta is a fragment with
 //! the fields that have changed since the base was written, and merging the two yields the record. A small
-//! change to a large session is therefore a small write.
+//! change to a large session is therefore a small write. Small records are not tracked: their deltas contain only touches.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
@@ -31,20 +31,11 @@ pub(in crate::engine) struct FieldNames {
     sets: BTreeSet<SessionFieldName>,
 }
 
-/// How a large record differs from its last full copy in the store.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::engine) struct RecordDeltaState {
-    pub(in crate::engine) changed_parts: ChangedRecordParts,
-    /// Whether the store has a delta for the record, which contains the fields that changed after its last
-    /// full copy.
-    pub(in crate::engine) has_stored_delta: bool,
-}
-
 /// Tracks how each large cached record differs from its full copy in the store, so that a checkpoint can
 /// write only the changed fields.
 #[derive(Debug, Default)]
 pub(super) struct ChangedFieldTracker {
-    delta_state_by_key: BTreeMap<Key, RecordDeltaState>,
+    changes_by_key: BTreeMap<Key, ChangedRecordParts>,
 }
 
 impl Default for ChangedRecordParts {
@@ -56,17 +47,23 @@ impl Default for ChangedRecordParts {
 impl ChangedRecordParts {
     /// Returns which parts of `record` must be saved to disk after a write whose changes are in `fragment`.
     ///
-    /// A record smaller than `base_bytes_min` is always saved in full, so the result is then `WholeRecord`.
+    /// A record smaller than `base_bytes_min` is saved in full, unless the write only touches it.
     pub(in crate::engine) fn for_write(
         fragment: &Session,
         record: Option<&Bytes>,
         base_bytes_min: usize,
     ) -> Self {
         let is_large = record.is_some_and(|record| record.len() >= base_bytes_min);
-        if is_large { Self::from_session_change(fragment) } else { Self::WholeRecord }
+        let may_be_touch = record.is_some() && fragment.body().is_some_and(|body| body.attributes.is_empty());
+        if is_large || may_be_touch { Self::from_session_change(fragment) } else { Self::WholeRecord }
     }
 
-    fn from_session_change(fragment: &Session) -> Self {
+    /// Returns whether only the idle timeout and the time of last use may have changed.
+    pub(in crate::engine) fn is_touch(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(in crate::engine) fn from_session_change(fragment: &Session) -> Self {
         FieldsToDecode::from_fragment(fragment)
             .map_or(Self::WholeRecord, |parts| Self::Fields(FieldNames::from_selected_fields(&parts)))
     }
@@ -110,39 +107,15 @@ impl FieldNames {
     }
 }
 
-impl RecordDeltaState {
-    /// Creates the change tracking state for a record that has no unsaved changes. `delta` is the record's
-    /// stored delta, if it has one: the fields that changed after it was last written in full.
-    pub(in crate::engine) fn from_stored_delta(delta: Option<&Session>) -> Self {
-        Self {
-            changed_parts: delta
-                .map_or_else(ChangedRecordParts::default, ChangedRecordParts::from_session_change),
-            has_stored_delta: delta.is_some(),
-        }
-    }
-}
-
 impl ChangedFieldTracker {
-    /// Starts tracking which fields of a record change after it was loaded from disk. Only large records are
-    /// tracked. For a small record, `delta_state` is `None` and this method does nothing.
-    pub(super) fn track_loaded_record(&mut self, key: Key, delta_state: Option<RecordDeltaState>) {
-        if let Some(delta_state) = delta_state {
-            self.delta_state_by_key.insert(key, delta_state);
-        }
-    }
-
-    /// Marks a record's stored data as corrupt, so that the next checkpoint rewrites the whole record and
-    /// removes any separately stored changes.
-    pub(super) fn mark_record_corrupt(&mut self, key: Key) {
-        self.delta_state_by_key.insert(
-            key,
-            RecordDeltaState { changed_parts: ChangedRecordParts::WholeRecord, has_stored_delta: true },
-        );
+    /// Starts tracking a large record that was loaded from disk. `stored_delta` is `None` for a small record.
+    pub(super) fn track_loaded_record(&mut self, key: Key, stored_delta: Option<ChangedRecordParts>) {
+        self.changes_by_key.extend(stored_delta.map(|changes| (key, changes)));
     }
 
     pub(super) fn track_change(&mut self, key: &Key, changed: ChangedRecordParts) {
-        if let Some(delta_state) = self.delta_state_by_key.get_mut(key) {
-            delta_state.changed_parts.merge(changed);
+        if let Some(changes) = self.changes_by_key.get_mut(key) {
+            changes.merge(changed);
         }
     }
 
@@ -152,43 +125,35 @@ impl ChangedFieldTracker {
         key: &Key,
         names: impl Iterator<Item = &'n str>,
     ) {
-        if let Some(RecordDeltaState { changed_parts: ChangedRecordParts::Fields(entries), .. }) =
-            self.delta_state_by_key.get_mut(key)
-        {
-            entries.attributes.extend(names.map(SessionFieldName::from));
+        if let Some(ChangedRecordParts::Fields(fields)) = self.changes_by_key.get_mut(key) {
+            fields.attributes.extend(names.map(SessionFieldName::from));
         }
     }
 
     /// Forgets which fields of a record have changed. Call this when the record is evicted from the cache.
     pub(super) fn untrack_record(&mut self, key: &Key) {
-        self.delta_state_by_key.remove(key);
+        self.changes_by_key.remove(key);
     }
 
     /// Takes the tracked changes of the record at `key`, so that a checkpoint can write them. If `is_large`
-    /// is true, starts tracking the record again for the next checkpoint.
+    /// is true, starts tracking the record again, assuming that the checkpoint writes it in full.
     pub(super) fn take_tracked_changes_for_checkpoint(
         &mut self,
         key: Key,
         is_large: bool,
-    ) -> Option<RecordDeltaState> {
-        let taken = self.delta_state_by_key.remove(&key);
-        // Assume that the checkpoint writes the record in full. If it writes a delta instead,
-        // `on_delta_written` corrects this state.
+    ) -> Option<ChangedRecordParts> {
         if is_large {
-            self.delta_state_by_key.insert(key, RecordDeltaState::from_stored_delta(None));
+            self.changes_by_key.insert(key, ChangedRecordParts::default())
+        } else {
+            self.changes_by_key.remove(&key)
         }
-        taken
     }
 
-    /// Records that a checkpoint has written a delta for the record `key`, containing only its changed
-    /// `fields`. Those fields stay marked as changed, because the next delta overwrites this one and must
-    /// contain them too.
+    /// Records that a checkpoint has written only `fields`. They stay marked as changed, because the next delta
+    /// replaces this one.
     pub(super) fn on_delta_written(&mut self, key: &Key, fields: FieldNames) {
-        let Some(delta_state) = self.delta_state_by_key.get_mut(key) else { return };
-        delta_state.has_stored_delta = true;
         if !sojourn_model::injected_bug!(DeltaForgetsTheLast) {
-            // The next delta replaces this one in the store, so it must contain these fields too.
-            delta_state.changed_parts.merge(ChangedRecordParts::Fields(fields));
+            self.track_change(key, ChangedRecordParts::Fields(fields));
         }
     }
 }

@@ -3,8 +3,7 @@
 use bytes::Bytes;
 use sojourn_model::session::Key;
 
-use super::Tombstone;
-use super::deltas::RecordDeltaState;
+use super::deltas::ChangedRecordParts;
 
 /// The result of looking up a record in the cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,9 +23,9 @@ pub(in crate::engine) enum CacheLookup {
 /// The result of reading a record from the store.
 #[derive(Debug, Clone)]
 pub(in crate::engine) enum StoreReadOutcome {
-    /// A valid record, as its encoded bytes. A large record also has a `RecordDeltaState`, which lists the
+    /// A valid record, as its encoded bytes. A large record also has a `ChangedRecordParts`, which lists the
     /// session fields that changed since the record was last written to disk in full.
-    Intact(Bytes, Option<RecordDeltaState>),
+    Intact(Bytes, Option<ChangedRecordParts>),
     Absent,
     /// The stored bytes are not a valid record.
     Corrupt,
@@ -37,7 +36,7 @@ pub(in crate::engine) enum StoreReadOutcome {
 pub(in crate::engine) struct LoadedRecord {
     pub(in crate::engine) key: Key,
     pub(in crate::engine) read_outcome: StoreReadOutcome,
-    pub(in crate::engine) tombstone: Option<Tombstone>,
+
     /// The number of records that the partition had evicted when the read started. If this record was evicted
     /// after that, the result may be stale.
     pub(in crate::engine) eviction_count_before_read: u64,

@@ -9,6 +9,7 @@
 pub(super) mod ahead_of_log;
 mod cache;
 mod causality;
+mod cold_records;
 pub(super) mod deltas;
 mod digest_rebuild;
 mod eviction_history;
@@ -21,8 +22,7 @@ mod quarantine;
 mod ranges;
 mod released;
 mod snapshot;
-mod stored_keys;
-mod tombstones;
+
 pub(super) mod vectors;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,24 +33,23 @@ use sojourn_model::session::codec::patch::EncodedRecordPatch;
 use sojourn_model::session::{Key, VersionVector};
 
 pub(super) use cache::{CACHE_EVICTION_CANDIDATES_MAX, CACHE_SLOT_OVERHEAD_BYTES};
+pub(super) use cold_records::{DiskPagePlan, ScanScope};
 pub(crate) use global_filter::LogoutAndPolicyChangeFilter;
 pub(super) use key_map::PartitionKeyRange;
 pub(super) use lookup::{CacheLookup, LoadedRecord, StoreReadOutcome};
-pub(super) use snapshot::{CheckpointSnapshot, DirtyRecord};
-pub(super) use tombstones::Tombstone;
+pub(super) use snapshot::{CheckpointSnapshot, DirtyRecord, WrittenRecord};
 
 use super::digest::{PartitionDigest, hash_record};
 use super::log::LogIndex;
 use ahead_of_log::WritesReceivedAheadOfLog;
 use cache::CacheSlot;
+use cold_records::ColdRecords;
 use deltas::{ChangedFieldTracker, ChangedRecordParts};
 use digest_rebuild::DigestRebuild;
 use eviction_history::EvictionHistory;
 use idempotency::IdempotencyCache;
 use key_map::SortedKeyMap;
 use metadata::PartitionMetadata;
-use stored_keys::StoredKeyFilter;
-use tombstones::EvictedTombstones;
 use vectors::ReceivedDots;
 
 /// A record of at least this many bytes is not hashed after every change. It is hashed only when the
@@ -70,8 +69,7 @@ pub(super) struct PartitionState {
     /// The recently evicted keys. If a record was evicted while it was being read from the store, the result
     /// of that read may be stale.
     eviction_history: EvictionHistory,
-    evicted_tombstones: EvictedTombstones,
-    stored_key_filter: StoredKeyFilter,
+    cold_records: ColdRecords,
     /// The key at which the last cache eviction scan stopped (the "hand" of the CLOCK algorithm). The next
     /// scan continues after it.
     eviction_cursor: Option<Key>,
@@ -80,8 +78,7 @@ pub(super) struct PartitionState {
     dirty_keys: Vec<Key>,
     dirty_bytes: usize,
     changed_field_tracker: ChangedFieldTracker,
-    /// The keys of the records that the current checkpoint is writing to the store.
-    keys_being_checkpointed: Vec<Key>,
+    is_checkpoint_running: bool,
     /// The keys of the records that were merged with a whole record received from a peer. Such a merge is not
     /// written to the log, so only a checkpoint makes it durable.
     keys_with_unlogged_writes: BTreeSet<Key>,
@@ -131,13 +128,12 @@ impl PartitionState {
             cache_bytes: 0,
             cached_record_count: 0,
             eviction_history: EvictionHistory::default(),
-            evicted_tombstones: EvictedTombstones::default(),
-            stored_key_filter: StoredKeyFilter::new(metadata.digest.records),
+            cold_records: ColdRecords::new(metadata.digest.records),
             eviction_cursor: None,
             dirty_keys: Vec::new(),
             dirty_bytes: 0,
             changed_field_tracker: ChangedFieldTracker::default(),
-            keys_being_checkpointed: Vec::new(),
+            is_checkpoint_running: false,
             keys_with_unlogged_writes: BTreeSet::new(),
             is_metadata_dirty: false,
             // The metadata does not say which incomplete records were lost on disk, so treat all of them as
@@ -217,7 +213,7 @@ impl PartitionState {
                 None => self.classify_missing_record(key),
             };
         }
-        if !self.has_uncached_records() || !self.stored_key_filter.may_contain(key) {
+        if !self.has_uncached_records() || !self.cold_records.may_contain(key) {
             return self.classify_missing_record(key);
         }
         // Since the store was read, the record may have been changed, checkpointed and evicted. The result of
@@ -229,17 +225,15 @@ impl PartitionState {
                     .may_have_evicted_since(loaded.eviction_count_before_read, |evicted| evicted == key)
         };
         match loaded.filter(is_current) {
-            Some(LoadedRecord { read_outcome: StoreReadOutcome::Intact(state, base), tombstone, .. }) => {
-                if let Some(tombstone) = tombstone {
-                    self.evicted_tombstones.on_loaded(*tombstone);
-                }
+            Some(LoadedRecord { read_outcome: StoreReadOutcome::Intact(state, base), .. }) => {
+                self.cold_records.remove(key, state);
                 self.changed_field_tracker.track_loaded_record(*key, base.clone());
                 self.insert_cache_entry(
                     *key,
                     CacheSlot {
                         encoded_record: Some(state.clone()),
                         is_recently_used: true,
-                        is_tombstone: tombstone.is_some(),
+
                         ..CacheSlot::default()
                     },
                 );
@@ -285,6 +279,7 @@ impl PartitionState {
             filter.mark_record_changed(&key);
             state.iter().for_each(|state| filter.add_record_if_it_has_logout(&key, state));
         }
+        let is_touch = changed.is_touch();
         self.changed_field_tracker.track_change(&key, changed);
         debug_assert!(self.cached_record(&key) == old_state, "the old state differs from the cached state");
         // A lost record stays partial until it is restored, regardless of what is merged into it in the
@@ -295,12 +290,10 @@ impl PartitionState {
             self.incomplete_record_keys.remove(&key);
             self.writes_needed_for_repair_by_key.remove(&key);
         }
-        match (old_state, &state) {
-            (_, None) => self.writes_received_ahead_of_log.stop_tracking_deleted_record(&key),
-            (None, Some(_)) => self.stored_key_filter.add(&key),
-            (Some(_), Some(_)) => {}
+        if state.is_none() {
+            self.writes_received_ahead_of_log.stop_tracking_deleted_record(&key);
         }
-        self.update_cache_slot(key, |_| state);
+        self.update_cache_slot(key, is_touch, |_| state);
     }
 
     /// Overwrites attributes of a cached record. The buffer is patched in place unless another reference to
@@ -312,13 +305,20 @@ impl PartitionState {
         names: impl Iterator<Item = &'n str>,
     ) {
         self.logout_and_policy_change_filter.iter().for_each(|filter| filter.mark_record_changed(&key));
+        let mut names = names.peekable();
+        let is_touch = names.peek().is_none();
         self.changed_field_tracker.track_overwritten_attributes(&key, names);
-        self.update_cache_slot(key, |old_state| old_state.map(|old_state| patch.apply(old_state)));
+        self.update_cache_slot(key, is_touch, |old_state| old_state.map(|old_state| patch.apply(old_state)));
     }
 
     /// Replaces a record's state with the result of `change`, marks the record as dirty, and updates the
     /// digest and the size totals.
-    fn update_cache_slot(&mut self, key: Key, change: impl FnOnce(Option<Bytes>) -> Option<Bytes>) {
+    fn update_cache_slot(
+        &mut self,
+        key: Key,
+        is_touch: bool,
+        change: impl FnOnce(Option<Bytes>) -> Option<Bytes>,
+    ) {
         let slot = self.cache_slots.get_or_insert_with(key, || {
             self.cache_bytes += CACHE_SLOT_OVERHEAD_BYTES;
             CacheSlot::default()
@@ -343,7 +343,7 @@ impl PartitionState {
             is_pinned: true,
             is_dirty: true,
             is_recently_used: true,
-            is_tombstone: false,
+            has_changed_content: slot.has_changed_content || !is_touch,
             ..*slot
         };
         if let Some(state) = &slot.encoded_record {
@@ -369,28 +369,6 @@ impl PartitionState {
             self.dirty_keys.push(key);
         }
         self.is_metadata_dirty = true;
-    }
-
-    /// Starts rebuilding the Bloom filter of stored keys.
-    pub(super) fn begin_key_filter_rebuild(&mut self) {
-        self.stored_key_filter.begin_rebuild(self.digest.records);
-    }
-
-    /// Adds a page of scanned records to the Bloom filter of stored keys that is being rebuilt. In the
-    /// partition that stores users' logouts, also adds the records that contain a logout to a second Bloom
-    /// filter.
-    pub(super) fn add_records_to_key_filters(&mut self, records: &[(Key, Bytes)]) {
-        self.stored_key_filter.add_scanned_keys(records.iter().map(|(key, _)| key));
-        if let Some(filter) = &self.logout_and_policy_change_filter {
-            records.iter().for_each(|(key, state)| filter.add_record_if_it_has_logout(key, state));
-        }
-    }
-
-    /// Switches lookups to the rebuilt Bloom filter of stored keys, which lets them skip the disk for absent
-    /// keys. Call this only after `begin_key_filter_rebuild` and a subsequent scan of all records.
-    pub(super) fn finish_key_filter_rebuild(&mut self) {
-        self.stored_key_filter.finish_rebuild();
-        self.logout_and_policy_change_filter.iter().for_each(|filter| filter.mark_startup_scan_complete());
     }
 
     /// Marks a record as containing writes that are not in the log, and that only a checkpoint can make

@@ -9,17 +9,17 @@ use sojourn_model::session::epoch::includes_all_writes;
 use sojourn_model::session::{Key, VersionVector};
 
 use super::PartitionState;
+use super::cold_records::ColdRecords;
 use super::deltas::ChangedRecordParts;
 use super::digest_rebuild::DigestRebuild;
-use super::tombstones::EvictedTombstones;
 
 impl PartitionState {
     /// Removes an uncached record that is corrupt on disk, and marks it as lost until a peer's copy replaces
     /// it. Also starts rebuilding the partition's digest.
     pub(super) fn quarantine_corrupt_record(&mut self, key: Key) {
         self.digest.records = self.digest.records.saturating_sub(1);
-        // The corrupt record may have been one of the counted tombstones.
-        self.evicted_tombstones = EvictedTombstones::default();
+        // What the record has added to the summary is unknown, so the next sweep takes a new census.
+        self.cold_records = ColdRecords::default();
         // The lost state's hash is unknown and cannot be subtracted, so the digest must be rebuilt.
         self.digest_rebuild = Some(DigestRebuild::default());
         self.incomplete_record_keys.insert(key);
@@ -28,8 +28,7 @@ impl PartitionState {
             .for_each(|filter| filter.add_record_with_missing_writes(&key));
         self.writes_needed_for_repair_by_key.insert(key, self.received_dots.highest_received_seqs());
         self.writes_received_ahead_of_log.mark_record_lost(&key);
-        self.changed_field_tracker.mark_record_corrupt(key);
-        self.update_cache_slot(key, |_| None);
+        self.update_cache_slot(key, false, |_| None);
     }
 
     /// Marks a record as needing repair, because the peer that is copying the partition to this node has no

@@ -108,7 +108,7 @@ impl PartitionState {
     /// Estimates the total size of the partition's records in bytes from the cached ones, ignoring evicted
     /// tombstones. Returns `None` if there are records, but none is cached.
     pub(in crate::engine) fn estimated_total_record_bytes(&self) -> Option<u64> {
-        let record_count = self.digest.records.saturating_sub(self.evicted_tombstones.count());
+        let record_count = self.digest.records.saturating_sub(self.cold_records.tombstone_count());
         if record_count == 0 {
             return Some(0);
         }

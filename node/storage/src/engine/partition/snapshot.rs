@@ -7,11 +7,11 @@ use bytes::Bytes;
 use sojourn_model::session::Key;
 
 use super::PartitionState;
-use super::deltas::{FieldNames, RecordDeltaState};
+use super::deltas::{ChangedRecordParts, FieldNames};
 use super::metadata::PartitionMetadata;
 use crate::store::Batch;
 
-/// The changed records and encoded metadata of one partition, which a checkpoint writes in a single batch.
+/// The changed records and encoded metadata of one partition, which a checkpoint writes atomically.
 #[derive(Debug)]
 pub(in crate::engine) struct CheckpointSnapshot {
     pub(in crate::engine) dirty_records: Vec<DirtyRecord>,
@@ -28,9 +28,17 @@ pub(in crate::engine) struct DirtyRecord {
     pub(in crate::engine) key: Key,
     /// The encoded record, or `None` if the record was removed.
     pub(in crate::engine) encoded_record: Option<Bytes>,
-    /// How the record differs from its full copy in the store. It is `None` if the store has no copy, or if
-    /// that copy is small enough to always be rewritten in full.
-    pub(in crate::engine) delta_state: Option<RecordDeltaState>,
+    /// Whether a delta can express how the record differs from its full copy in the store.
+    pub(in crate::engine) allows_delta: bool,
+    /// The fields that such a delta needs, if any. Few records have them, and a snapshot can have millions of records.
+    pub(in crate::engine) delta_fields: Option<Box<FieldNames>>,
+}
+
+/// A record that a checkpoint has passed to the store.
+pub(in crate::engine) struct WrittenRecord {
+    pub(in crate::engine) key: Key,
+    pub(in crate::engine) delta_fields: Option<Box<FieldNames>>,
+    pub(in crate::engine) is_tombstone: bool,
 }
 
 impl PartitionState {
@@ -42,37 +50,41 @@ impl PartitionState {
         now: Duration,
         base_bytes_min: usize,
     ) -> Option<CheckpointSnapshot> {
-        let is_in_progress =
-            !self.keys_being_checkpointed.is_empty() || self.oldest_block_being_checkpointed.is_some();
-        if !self.is_metadata_dirty || is_in_progress || self.pending_disk_cleanup.is_some() {
+        if !self.is_metadata_dirty || self.is_checkpoint_running || self.pending_disk_cleanup.is_some() {
             return None;
         }
         self.is_metadata_dirty = false;
-        self.keys_being_checkpointed = std::mem::take(&mut self.dirty_keys);
-        self.keys_being_checkpointed.sort_unstable();
+        self.is_checkpoint_running = true;
+        let mut keys = std::mem::take(&mut self.dirty_keys);
+        keys.sort_unstable();
         if sojourn_model::injected_bug!(CheckpointAheadOfRecords) {
-            self.dirty_keys.extend(self.keys_being_checkpointed.pop());
+            self.dirty_keys.extend(keys.pop());
         }
         let dirty_bytes = std::mem::take(&mut self.dirty_bytes);
         let digest = self.digest();
-        self.oldest_block_being_checkpointed = self.oldest_uncheckpointed_block.take();
+        self.oldest_block_being_checkpointed = self.oldest_block_needed_for_recovery();
+        self.oldest_uncheckpointed_block = None;
         let slots = &mut self.cache_slots;
         let deltas = &mut self.changed_field_tracker;
         let snapshot_record = |key: &Key| {
+            let mut has_changed_content = true;
             let encoded_record = slots.get_mut(key).and_then(|slot| {
-                // The slot stays pinned until `finish_checkpoint`, because the store still has the old state.
+                // The slot stays pinned until `on_record_written`, because the store still has the old state.
                 slot.is_dirty = false;
+                has_changed_content = std::mem::take(&mut slot.has_changed_content);
                 slot.encoded_record.clone()
             });
             let is_large =
                 encoded_record.as_ref().is_some_and(|encoded_record| encoded_record.len() >= base_bytes_min);
-            DirtyRecord {
-                key: *key,
-                delta_state: deltas.take_tracked_changes_for_checkpoint(*key, is_large),
-                encoded_record,
-            }
+            let (allows_delta, delta_fields) =
+                match deltas.take_tracked_changes_for_checkpoint(*key, is_large) {
+                    None => (!has_changed_content, None),
+                    Some(ChangedRecordParts::Fields(fields)) if is_large => (true, Some(Box::new(fields))),
+                    Some(_) => (false, None),
+                };
+            DirtyRecord { key: *key, encoded_record, allows_delta, delta_fields }
         };
-        let dirty_records = self.keys_being_checkpointed.iter().map(snapshot_record).collect();
+        let dirty_records = keys.iter().map(snapshot_record).collect();
         let needs_digest_rebuild = self.digest_rebuild.is_some();
         let encoded_metadata = PartitionMetadata::encode(
             &self.received_dots,
@@ -85,32 +97,35 @@ impl PartitionState {
         Some(CheckpointSnapshot { dirty_records, dirty_bytes, encoded_metadata, batch: Batch::default() })
     }
 
-    /// Marks a checkpoint as written to disk. Its records can now be evicted from the cache, unless they have
-    /// changed again. `deltas` lists the records that were not written in full, each with the fields that
-    /// were written.
-    pub(in crate::engine) fn finish_checkpoint(&mut self, deltas: Vec<(Key, FieldNames)>) {
-        self.oldest_block_being_checkpointed = None;
-        for (key, entries) in deltas {
-            self.changed_field_tracker.on_delta_written(&key, entries);
+    /// Lets the cache evict a record that the store now returns, unless it has changed again. A tombstone is kept for
+    /// months but rarely read, so it is evicted immediately.
+    pub(in crate::engine) fn on_record_written(
+        &mut self,
+        WrittenRecord { key, delta_fields, is_tombstone }: WrittenRecord,
+    ) {
+        if let Some(fields) = delta_fields {
+            self.changed_field_tracker.on_delta_written(&key, *fields);
         }
-        for key in std::mem::take(&mut self.keys_being_checkpointed) {
-            let Some(slot) = self.cache_slots.get_mut(&key).filter(|slot| !slot.is_dirty) else { continue };
-            slot.is_pinned = false;
-            // Round-trip through `Vec` to free the reference count that `Bytes` allocated when the checkpoint
-            // cloned the state.
-            if let Some(state) = slot.encoded_record.take_if(|state| state.is_unique()) {
-                slot.encoded_record = Some(Vec::from(state).into());
-            }
-            if slot.encoded_record.is_none() {
-                self.evict_cached_record(&key);
-            }
+        let Some(slot) = self.cache_slots.get_mut(&key).filter(|slot| !slot.is_dirty) else { return };
+        slot.is_pinned = false;
+        if is_tombstone || slot.encoded_record.is_none() {
+            self.evict_cached_record(&key);
+        } else if let Some(state) = slot.encoded_record.take_if(|state| state.is_unique()) {
+            // This frees the reference count that `Bytes` allocated when the checkpoint cloned the state.
+            slot.encoded_record = Some(Vec::from(state).into());
         }
+    }
+
+    pub(in crate::engine) fn finish_checkpoint(&mut self) {
+        self.is_checkpoint_running = false;
     }
 
     /// Records that the checkpoint has been synced to disk. Changes that were merged from a peer's copy have
     /// no log entry, so they become durable only now. Removes their records from `keys_with_unlogged_writes`,
     /// unless a record has changed again.
     pub(in crate::engine) fn on_checkpoint_synced(&mut self) {
+        // If the sync fails, the log can still be truncated, and has the only copy of these writes.
+        self.oldest_block_being_checkpointed = None;
         self.keys_with_unlogged_writes
             .retain(|key| self.cache_slots.get_mut(key).is_some_and(|slot| slot.is_dirty));
     }
@@ -125,7 +140,7 @@ impl PartitionState {
 mod tests {
     use sojourn_model::session::Partition;
 
-    use super::super::{ChangedRecordParts, IdempotencyCache, PartitionKeyRange};
+    use super::super::{IdempotencyCache, PartitionKeyRange};
     use super::*;
 
     #[test]
@@ -153,10 +168,16 @@ mod tests {
         let unchanged = Key([1; 16]);
         let rewritten = Key([2; 16]);
         [rewritten, unchanged, rewritten].into_iter().for_each(|key| write(&mut partition, key, "old"));
+        partition.retain_block_until_checkpoint(7);
         assert_eq!(start(&mut partition), [unchanged, rewritten]);
         write(&mut partition, rewritten, "new");
-        partition.finish_checkpoint(Vec::new());
+        for key in [unchanged, rewritten] {
+            partition.on_record_written(WrittenRecord { key, delta_fields: None, is_tombstone: false });
+        }
+        partition.finish_checkpoint();
+        assert_eq!(partition.oldest_block_needed_for_recovery(), Some(7));
         partition.on_checkpoint_synced();
+        assert_eq!(partition.oldest_block_needed_for_recovery(), None);
         for _ in 0..8 {
             partition.free_bytes_by_evicting_one_record();
         }

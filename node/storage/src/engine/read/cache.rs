@@ -68,8 +68,7 @@ impl EngineShared {
             self.with_partition_lock(cell, PartitionState::evict_one_record_unless_mostly_dirty);
             cell = self.next_partition_to_evict_from().unwrap_or(cell);
         }
-        // Leave a small excess to later requests. The database rewrites a whole page even for one record, so
-        // back-to-back checkpoints would cost several times as much.
+        // Leave a small excess to later requests. Each checkpoint syncs the disk and writes every partition's metadata.
         let bytes_max = self.cache_limit_bytes.load(Ordering::Relaxed);
         if self.cache_bytes.load(Ordering::Relaxed).saturating_sub(bytes_max) > bytes_max / 32 {
             self.checkpoint_request_notify.notify_one();

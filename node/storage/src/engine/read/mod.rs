@@ -13,4 +13,3 @@ mod summary;
 pub use entries::{LogPage, LogRange};
 pub use prefetch::PREFETCH_BATCH_SIZE;
 pub use record::Record;
-pub(super) use scan::ScanScope;

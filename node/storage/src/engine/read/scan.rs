@@ -9,23 +9,13 @@ use sojourn_model::session::{Key, Partition};
 use crate::engine::Engine;
 use crate::engine::disk::salvage;
 use crate::engine::error::EngineError;
-use crate::engine::partition::{PartitionState, StoreReadOutcome};
+use crate::engine::partition::{DiskPagePlan, LoadedRecord, PartitionState, ScanScope, StoreReadOutcome};
 use crate::engine::shared::{EngineShared, unknown_partition_error};
 use crate::store::keys::{RecordKey, StoreKey};
 use crate::store::{StoreError, Tree};
 
 /// A page of record keys and their encoded states, in key order.
 type RecordPage = Vec<(Key, Bytes)>;
-
-/// The records that a scan must return.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::engine) enum ScanScope {
-    AllRecords,
-    /// The scan may omit sessions that were revoked, or that expired no later than this time.
-    NotEndedBy {
-        expired_by_ms: u64,
-    },
-}
 
 /// One page of records as read from the store, before the cached records are merged in.
 #[derive(Default)]
@@ -63,7 +53,24 @@ impl Engine {
         after: Option<Key>,
         items_max: usize,
     ) -> Result<Vec<(Key, Bytes)>, EngineError> {
-        self.shared.scan_records(partition, ScanScope::NotEndedBy { expired_by_ms }, after, items_max).await
+        self.scan_expiring(partition, (expired_by_ms, u64::MAX), after, items_max).await
+    }
+
+    /// Unstable. Scans like [`Self::scan_without_cold_tombstones`], but may also omit sessions that expire after `until_ms`.
+    ///
+    /// # Errors
+    /// Returns [`EngineError::Store`] if the disk fails.
+    #[doc(hidden)]
+    pub async fn scan_expiring(
+        &self,
+        partition: Partition,
+        (after_ms, until_ms): (u64, u64),
+        after: Option<Key>,
+        items_max: usize,
+    ) -> Result<Vec<(Key, Bytes)>, EngineError> {
+        self.shared
+            .scan_records(partition, ScanScope::Expiring { after_ms, until_ms }, after, items_max)
+            .await
     }
 }
 
@@ -102,27 +109,24 @@ impl EngineShared {
         scope: ScanScope,
         after: Option<Key>,
         items_max: usize,
-        use_page: impl Fn(&mut PartitionState, &[(Key, Bytes)], &Option<Key>) + Send,
+        mut use_page: impl FnMut(&mut PartitionState, &[(Key, Bytes)], &Option<Key>) + Send,
     ) -> Result<(RecordPage, Option<Key>), EngineError> {
         let cell = self.partition_cell(partition).ok_or_else(|| unknown_partition_error(partition))?;
         loop {
-            let (needs_disk, eviction_count_before_read) = {
+            let (plan, eviction_count_before_read) = {
                 let state = cell.state.lock();
-                let is_cache_enough = match scope {
-                    ScanScope::AllRecords => false,
-                    ScanScope::NotEndedBy { expired_by_ms } => {
-                        state.has_only_tombstones_on_disk(expired_by_ms)
-                    }
-                };
-                (state.has_uncached_records() && !is_cache_enough, state.eviction_count())
+                (state.plan_disk_page(scope, after, items_max), state.eviction_count())
             };
-            let StoredRecordPage { records, corrupt_keys, last_scanned_key } = if needs_disk {
-                self.run_store_operation(move |shared| {
-                    shared.read_record_page_from_disk(partition, after, items_max)
-                })
-                .await?
-            } else {
-                StoredRecordPage::default()
+            let StoredRecordPage { records, corrupt_keys, last_scanned_key } = match plan {
+                DiskPagePlan::Ranges { ranges, end } if ranges.is_empty() => {
+                    StoredRecordPage { last_scanned_key: end, ..StoredRecordPage::default() }
+                }
+                plan => {
+                    let read = move |shared: &Self| {
+                        shared.read_record_page_from_disk(partition, plan, after, items_max)
+                    };
+                    self.run_store_operation(read).await?
+                }
             };
             let mut records_by_key: BTreeMap<Key, Option<Bytes>> =
                 records.into_iter().map(|(key, state)| (key, Some(state))).collect();
@@ -136,8 +140,11 @@ impl EngineShared {
                 // Quarantine corrupt records now. If no peer still has such a record, nothing would ever read
                 // it, and it would stay in the record count permanently.
                 for key in corrupt_keys {
-                    let loaded =
-                        self.to_loaded_record(key, StoreReadOutcome::Corrupt, eviction_count_before_read);
+                    let loaded = LoadedRecord {
+                        key,
+                        read_outcome: StoreReadOutcome::Corrupt,
+                        eviction_count_before_read,
+                    };
                     state.look_up_record(&key, Some(&loaded));
                 }
                 let cached = state.cached_records_after(after);
@@ -174,32 +181,43 @@ impl EngineShared {
     fn read_record_page_from_disk(
         &self,
         partition: Partition,
+        plan: DiskPagePlan,
         after: Option<Key>,
         items_max: usize,
     ) -> Result<StoredRecordPage, StoreError> {
         let range = RecordKey::range(partition, after);
-        let scanned = salvage::scan_tolerating_corruption(
-            &*self.store,
-            Tree::Records,
-            (&range.from, &range.to),
-            RecordKey::ENCODED_BYTES,
-            items_max,
-        )?;
-        let is_full = scanned.iter().filter(|(_, state)| state.is_some()).count() >= items_max;
-        let last = scanned
-            .last()
-            .filter(|_| is_full)
-            .map(|(store_key, _)| RecordKey::decode(store_key))
-            .transpose()?;
+        let scan = |from: &[u8], to: &[u8], items_max| {
+            salvage::scan_tolerating_corruption(
+                &*self.store,
+                Tree::Records,
+                (from, to),
+                RecordKey::ENCODED_BYTES,
+                items_max,
+            )
+        };
+        let mut scanned = Vec::new();
+        let last_scanned_key = match plan {
+            DiskPagePlan::ConsecutiveRecords => {
+                scanned = scan(&range.from, &range.to, items_max)?;
+                let is_full = scanned.iter().filter(|(_, state)| state.is_some()).count() >= items_max;
+                let last =
+                    scanned.last().filter(|_| is_full).map(|(store_key, _)| RecordKey::decode(store_key));
+                last.transpose()?.map(|last| last.key)
+            }
+            DiskPagePlan::Ranges { ranges, end } => {
+                for [first, last] in ranges {
+                    let from = RecordKey { partition, key: first }.encode();
+                    let to = RecordKey::range(partition, Some(last)).from;
+                    scanned.extend(scan(from.as_slice().max(&range.from), &to, usize::MAX)?);
+                }
+                end
+            }
+        };
         let mut records = Vec::with_capacity(scanned.len());
         let mut corrupt_keys = Vec::new();
         for (store_key, state) in scanned {
             let key = RecordKey::decode(&store_key)?.key;
             let stored = match state {
-                // A small record never has a delta, so skip that read.
-                Some(state) if state.len() < self.config.base_bytes_min => {
-                    StoreReadOutcome::Intact(state.into(), None)
-                }
                 Some(state) => self.merge_delta_into_scanned_record(key, state.into())?,
                 // The value is unreadable. Reading the record individually reports the corruption, so that it
                 // is fetched from peers.
@@ -211,6 +229,6 @@ impl EngineShared {
                 StoreReadOutcome::Absent => {}
             }
         }
-        Ok(StoredRecordPage { records, corrupt_keys, last_scanned_key: last.map(|last| last.key) })
+        Ok(StoredRecordPage { records, corrupt_keys, last_scanned_key })
     }
 }

@@ -1,12 +1,13 @@
 //! Writes a live Redis key into the generation that has displaced it. The rules are in the model's `carry_over` and
 //! `late_delete`.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use sojourn_model::session::carry_over::{CarryOver, carry_over, has_replaced_copy, is_displaced_while_live};
-use sojourn_model::session::late_delete::{ServingMajority, restore_after_late_delete};
-use sojourn_model::session::{CreationMetadata, Key, Session, SessionView};
+use sojourn_model::session::late_delete::{Eviction, restore_after_late_delete};
+use sojourn_model::session::{CreationMetadata, Dot, Key, ReplicaId, Session, SessionView};
 
 use super::merge::MergeOutcome;
 use crate::engine::disk::corrupt_record_error;
@@ -17,8 +18,25 @@ use crate::engine::{Engine, EngineError};
 impl Engine {
     /// Unstable. Sets the majority that this node is a member of, or an empty one.
     #[doc(hidden)]
-    pub fn set_serving_majority(&self, majority: ServingMajority) {
-        *self.shared.serving_majority.lock() = majority;
+    pub fn set_serving_majority(
+        &self,
+        members: BTreeSet<ReplicaId>,
+        mut evicted: BTreeSet<ReplicaId>,
+        minority_may_serve: bool,
+    ) {
+        let shared = &self.shared;
+        shared.serving_majority.lock().evicted.retain(|id, _| evicted.remove(id));
+        let serves_from_ms = shared.env.clock.wall_ms().saturating_add(shared.config.timestamp_lead_max_ms());
+        let origin = shared.local_origin();
+        let last_write = |partition| Dot { origin, seq: self.highest_received_seqs(partition).get(&origin) };
+        for id in evicted {
+            // A merge locks its partition first, so the majority must not be locked here.
+            let last_local_writes = shared.config.partitions().map(|it| (it, last_write(it))).collect();
+            let eviction =
+                Eviction { last_local_writes, serves_from_ms: minority_may_serve.then_some(serves_from_ms) };
+            shared.serving_majority.lock().evicted.insert(id, eviction);
+        }
+        shared.serving_majority.lock().members = members;
     }
 
     /// Unstable. Returns how often this node has dropped Redis content that it could not carry into a new generation.
@@ -80,7 +98,7 @@ impl EngineShared {
             Some(displaced) => {
                 carry_over(self.decode_stored_session(&displaced)?, &self.decode_stored_session(after)?)
             }
-            None => self.check_for_late_delete(before, after)?,
+            None => self.check_for_late_delete(key, before, after)?,
         };
         match outcome {
             CarryOver::Nothing => {}
@@ -99,13 +117,19 @@ impl EngineShared {
         Ok(())
     }
 
-    fn check_for_late_delete(&self, before: &Bytes, after: &Bytes) -> Result<CarryOver, EngineError> {
+    fn check_for_late_delete(
+        &self,
+        key: Key,
+        before: &Bytes,
+        after: &Bytes,
+    ) -> Result<CarryOver, EngineError> {
         if self.serving_majority.lock().evicted.is_empty() {
             return Ok(CarryOver::Nothing);
         }
         let copy = self.decode_stored_session(before)?;
         let successor = self.decode_stored_session(after)?;
-        let restored = restore_after_late_delete(copy, &successor, &self.serving_majority.lock());
+        let (partition, _) = self.partition_cell_for_key(&key)?;
+        let restored = restore_after_late_delete(copy, &successor, &self.serving_majority.lock(), partition);
         Ok(restored.map_or(CarryOver::Nothing, |state| CarryOver::Write(Box::new(state))))
     }
 }

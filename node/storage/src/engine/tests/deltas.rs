@@ -199,3 +199,20 @@ proptest! {
         });
     }
 }
+
+#[tokio::test]
+async fn ttl_refresh_of_a_small_key_stores_only_the_deadline() {
+    let node = node_with_tiny_cache(1);
+    let region = redis_keys::Region { engine: node.open(), node };
+    region.engine.set_cache_limit_bytes(usize::MAX);
+    region.set(redis_keys::field("value", &"x".repeat(2_048)), 600_000).await;
+    for after_ms in [1_000, 2_000] {
+        region.engine.persist().await.unwrap();
+        region.at(after_ms).set(Changes::default(), 600_000).await;
+    }
+    let refreshed = region.engine.read(key(1)).await.unwrap().unwrap().state;
+    region.engine.persist().await.unwrap();
+    assert!(matches!(stored_sizes(&region.engine, 1), [Some(2_048..), Some(..150)]));
+    let engine = region.node.crash_and_reopen(region.engine);
+    assert_eq!(engine.read(key(1)).await.unwrap().unwrap().state, refreshed);
+}

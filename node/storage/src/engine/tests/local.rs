@@ -138,7 +138,7 @@ async fn page_size_is_bounded_for_cached_and_stored_records() {
                 .shared
                 .read_record_page(
                     Partition(0),
-                    crate::engine::read::ScanScope::AllRecords,
+                    crate::engine::partition::ScanScope::AllRecords,
                     after,
                     RECORDS_PER_PAGE,
                     |_, _, _| {},
@@ -317,7 +317,7 @@ async fn missing_keys_need_no_disk_read_after_sweep() {
     let engine = open_with_eight_uncached_records(&node).await;
     trust_clock(&engine);
     engine.shared.sweep_expired_records(engine.partition_for_key(&key(0)), u64::MAX).await.unwrap();
-    let others = (0..8).map(|number| Key([0, 0, 0, 0, 0, number, 0, 0, 255, number, 3, 5, 7, 11, 13, 17]));
+    let others = (0..8).map(|number| Key([0, 0, 0, 0, 1, number, 0, 0, 255, number, 3, 5, 7, 11, 13, 17]));
     for other in others {
         assert!(engine.read(other).await.unwrap().is_none());
     }

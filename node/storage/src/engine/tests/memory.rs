@@ -33,7 +33,7 @@ async fn tombstones_leave_memory_and_still_reject_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn scan_skips_the_disk_only_if_it_has_nothing_but_old_tombstones() {
+async fn scan_skips_only_old_tombstones_on_disk() {
     let node = TestNode::new(1);
     let engine = node.open();
     trust_clock(&engine);
@@ -55,7 +55,7 @@ async fn scan_skips_the_disk_only_if_it_has_nothing_but_old_tombstones() {
     engine.set_cache_limit_bytes(0);
     engine.set_cache_limit_bytes(usize::MAX);
     engine.read(key(2)).await.unwrap();
-    assert_eq!(scan_keys_without_cold_tombstones(&engine, u64::MAX).await, all);
+    assert_eq!(scan_keys_without_cold_tombstones(&engine, u64::MAX).await, [key(2), key(3)]);
 
     let engine = node.crash_and_reopen(engine);
     assert_eq!(scan_keys_without_cold_tombstones(&engine, u64::MAX).await, all);
@@ -102,4 +102,20 @@ async fn eviction_stops_visiting_partitions_that_have_nothing_to_evict() {
     engine.set_cache_limit_bytes(0);
     let attempt_count = engine.shared.next_eviction_partition_index.load(Ordering::Relaxed);
     assert!(engine.cache_bytes() == 0 && (200..1_000).contains(&attempt_count), "{attempt_count}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn sweep_reads_only_the_records_that_are_due() {
+    let node = TestNode::new(1);
+    let engine = node.open();
+    trust_clock(&engine);
+    for number in 0..50 {
+        run_command(&engine, number, create_command()).await.unwrap();
+    }
+    engine.persist().await.unwrap();
+    engine.set_cache_limit_bytes(0);
+    node.disk.set_failing(true);
+    engine.shared.sweep_expired_records(PARTITION, START_MS + 1_700_000).await.unwrap();
+    assert_eq!(engine.namespace_usage("web").sessions, 50);
+    engine.shared.sweep_expired_records(PARTITION, START_MS + 1_900_000).await.unwrap_err();
 }

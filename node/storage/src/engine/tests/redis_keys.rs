@@ -2,10 +2,10 @@
 
 use sojourn_base::env::{Rng, SharedRng};
 use sojourn_model::command::{
-    NewRedisKeyProperties, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite, TtlChange,
+    NewRedisKeyProperties, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite, SetMemberChanges, TtlChange,
 };
 use sojourn_model::session::carry_over::recreate_as_rewrite;
-use sojourn_model::session::late_delete::ServingMajority;
+
 use sojourn_model::session::retention::UNLIMITED_TIMEOUT_MS;
 use sojourn_model::session::{AuthState, RedisKeyGeneration, ReplicaId, SessionValidity};
 
@@ -309,10 +309,8 @@ async fn late_delete_of_an_evicted_node_erases_no_later_write() {
             .await;
         for member in [owner, replica] {
             member.receive_log(evicted).await;
-            member.engine.set_serving_majority(ServingMajority {
-                members: [2, 3].map(ReplicaId).into(),
-                evicted: [ReplicaId(if case == "other region" { 4 } else { 1 })].into(),
-            });
+            let absent = ReplicaId(if case == "other region" { 4 } else { 1 });
+            member.engine.set_serving_majority([2, 3].map(ReplicaId).into(), [absent].into(), true);
         }
         evicted.at(10).delete().await;
         if case == "recreated" {
@@ -327,5 +325,34 @@ async fn late_delete_of_an_evicted_node_erases_no_later_write() {
         heal(&nodes, &SharedRng::from_seed(seed as u64)).await;
         let expected = matches!(case, "deleted" | "recreated").then(|| Bytes::from("third"));
         assert_eq!(read_attribute(&owner.engine, 1, "value").await, expected, "{case}, seed {seed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_delete_loses_to_later_writes_without_a_later_timestamp() {
+    let member = SetMemberChanges { name: "members".into(), add: vec!["new".into()], remove: Vec::new() };
+    for changes in [field("value", "second"), Changes { change_sets: vec![member], ..Changes::default() }] {
+        for (deleted_at_ms, minority_may_serve, is_kept) in
+            [(400, true, true), (9_000, false, true), (9_000, true, false)]
+        {
+            let nodes = [1, 2].map(Region::new);
+            let [evicted, owner] = &nodes;
+            evicted.set(field("value", "first"), DAY_MS).await;
+            owner.receive_log(evicted).await;
+            owner.engine.set_serving_majority(
+                [2, 3].map(ReplicaId).into(),
+                [ReplicaId(1)].into(),
+                minority_may_serve,
+            );
+            evicted.at(deleted_at_ms).delete().await;
+            owner.at(20).write(RedisKeyAction::Update, changes.clone(), TtlChange::Keep).await;
+            let written = owner.at(deleted_at_ms).state().await.unwrap();
+            heal(&nodes, &SharedRng::from_seed(1)).await;
+            assert_eq!(
+                evicted.state().await.unwrap().body(),
+                written.body().filter(|_| is_kept),
+                "{deleted_at_ms}"
+            );
+        }
     }
 }

@@ -23,9 +23,16 @@ pub(super) struct PendingWrite<'w> {
     record_key: Key,
     options: &'w ExecuteOptions,
     step_context: StepContext<'w>,
+    is_lazy: bool,
 }
 
 impl PendingWrite<'_> {
+    /// Gives the write the timestamp `hlc`, and lets its replication wait for another write.
+    pub(super) fn into_lazy(mut self, hlc: u64) -> Self {
+        self.step_context.stamp.hlc = hlc;
+        Self { is_lazy: true, ..self }
+    }
+
     pub(super) fn to_log_entry(&self, fragment: Bytes) -> LogEntry {
         let Dot { origin, seq } = self.step_context.dot;
         let ExecuteOptions { ack, trace, .. } = self.options;
@@ -46,14 +53,23 @@ impl EngineShared {
         // The dot is consumed only when the write is logged, so a rejected command leaves no gap in the
         // sequence numbers.
         let write = self.create_pending_write(self.next_dot(partition), key, options, now_ms);
+        self.apply_pending_write(partition, &write, command)
+    }
+
+    pub(super) fn apply_pending_write(
+        &self,
+        partition: &mut PartitionState,
+        write: &PendingWrite<'_>,
+        command: &Command,
+    ) -> Result<WriteOutcome, EngineError> {
         if let (Some(record), Some(attributes)) =
-            (partition.cached_record(&key), overwritten_attributes(command))
+            (partition.cached_record(&write.record_key), overwritten_attributes(command))
             && let Ok(view) = SessionView::open(record, &self.decode_limits)
             && let Some(overwrite) = try_overwrite_attributes(view, &attributes, command, &write.step_context)
         {
-            return self.apply_attribute_overwrite(partition, &write, overwrite, &attributes, command);
+            return self.apply_attribute_overwrite(partition, write, overwrite, &attributes, command);
         }
-        self.apply_command_to_decoded_session(partition, &write, command)
+        self.apply_command_to_decoded_session(partition, write, command)
     }
 
     /// Logs and replicates a fragment that no client has requested. The caller must then apply it to the record.
@@ -69,8 +85,17 @@ impl EngineShared {
         let options = ExecuteOptions::default();
         let write = self.create_pending_write(self.next_dot(partition), key, &options, now_ms);
         self.append_write_to_log(partition, &write, &fragment)?;
-        self.recent_local_commits.push(|| write.to_log_entry(fragment));
+        self.publish_write(&write, || fragment);
         Ok(())
+    }
+
+    fn publish_write(&self, write: &PendingWrite<'_>, fragment: impl FnOnce() -> Bytes) {
+        let entry = || write.to_log_entry(fragment());
+        if write.is_lazy {
+            self.recent_local_commits.push_lazily(entry)
+        } else {
+            self.recent_local_commits.push(entry)
+        }
     }
 
     pub(super) fn next_dot(&self, partition: &PartitionState) -> Dot {
@@ -93,6 +118,7 @@ impl EngineShared {
             record_key,
             options,
             step_context: StepContext { dot, stamp, now_ms, shown: options.shown, limits, unread },
+            is_lazy: false,
         }
     }
 
@@ -128,7 +154,7 @@ impl EngineShared {
         let fragment = || Bytes::copy_from_slice(patch.encoded_fragment());
         let mut actual = || Some((partition.cached_record(record_key)?.clone(), fragment()));
         assert!(expected.is_none_or(|it| it == actual()), "patching differs from changing the whole session");
-        self.recent_local_commits.push(|| write.to_log_entry(fragment()));
+        self.publish_write(write, fragment);
         Ok(WriteOutcome { reply: Reply::Updated, dot: Some(step_context.dot), log_block_number: Some(block) })
     }
 
@@ -159,7 +185,7 @@ impl EngineShared {
         if let Some(old_record) = old_record.filter(|_| step.state.has_ended()) {
             self.ended_session_cache.insert(record_key, old_record, None);
         }
-        self.recent_local_commits.push(|| write.to_log_entry(fragment));
+        self.publish_write(write, || fragment);
         Ok(WriteOutcome { reply: step.reply, dot: Some(step_context.dot), log_block_number: Some(block) })
     }
 
@@ -173,8 +199,9 @@ impl EngineShared {
         write: &PendingWrite<'_>,
         encoded_change: &[u8],
     ) -> Result<u64, EngineError> {
-        let &PendingWrite { record_key, options, step_context: StepContext { dot, stamp, now_ms, .. } } =
-            write;
+        let &PendingWrite {
+            record_key, options, step_context: StepContext { dot, stamp, now_ms, .. }, ..
+        } = write;
         let entry = LogEntryView {
             origin: dot.origin,
             seq: dot.seq,

@@ -20,9 +20,14 @@ impl FormatSwitch {
         self.is_held_back.store(!is_supported, SeqCst);
     }
 
+    /// Returns whether no node of release 08c6f67b is left.
+    pub fn is_supported(&self) -> bool {
+        !self.is_held_back.load(SeqCst) || self.was_used()
+    }
+
     /// Returns the format for a write that depends on it. Once that is format 8, it stays so.
     pub fn select(&self) -> WriteFormat {
-        if self.is_held_back.load(SeqCst) && !self.was_used() {
+        if !self.is_supported() {
             return WriteFormat::V7;
         }
         self.was_used.store(true, SeqCst);

@@ -12,6 +12,7 @@ mod run_step;
 pub(super) mod stalled;
 mod stamp;
 pub(super) mod throttle;
+pub(super) mod ttl_refresh;
 
 use std::sync::Arc;
 

@@ -93,6 +93,7 @@ impl Engine {
         let origin = self.origin();
         let seq = self.shared.partition_cell_for_key(key).ok()?.1.state.lock().last_assigned_seq(&origin);
         let log_block_number = self.shared.log.newest_block_number()?;
+        self.release_lazy_writes();
         (seq > 0).then_some(LoggedWrite { dot: Dot { origin, seq }, log_block_number })
     }
 }

@@ -19,7 +19,9 @@ fn arb_tree() -> impl Strategy<Value = Tree> {
 }
 
 fn arb_key() -> impl Strategy<Value = Vec<u8>> {
-    proptest::collection::vec(prop_oneof![Just(0_u8), Just(1), Just(0xff)], 0..3)
+    let suffix = proptest::collection::vec(prop_oneof![Just(0_u8), Just(1), Just(0xff)], 0..3);
+    // The index stores keys of more than 18 bytes separately.
+    (prop_oneof![Just(0), Just(17)], suffix).prop_map(|(length, suffix)| [vec![1; length], suffix].concat())
 }
 
 fn arb_value() -> impl Strategy<Value = Vec<u8>> {

@@ -18,15 +18,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use smallvec::SmallVec;
 use sojourn_base::env::{Rng, SharedRng};
 use zeroize::Zeroizing;
 
 use super::keys::{DISK_FORMAT_VERSION, DataKeySalts, FormatVersion, StoreMetadataValue, WrappedKeys};
-use super::{Batch, KeyValuePair, Store, StoreError, Tree};
+use super::{Batch, BatchParts, KeyValuePair, Store, StoreError, Tree};
 pub use disk_key::DiskKeys;
 
 const CIPHERTEXT_FORMAT_VERSION: u8 = 1;
 const CIPHERTEXT_HEADER_BYTES: usize = 1 + NONCE_LEN;
+pub(crate) const ENCRYPTION_OVERHEAD_BYTES: usize = CIPHERTEXT_HEADER_BYTES + ring::aead::MAX_TAG_LEN;
 const DATA_KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-11 key of one start at rest v1";
 
 /// A store wrapper that encrypts all values except those in [`Tree::Meta`]. The keys under which values are
@@ -110,12 +112,21 @@ impl EncryptedStore {
         hasher.finalize().into()
     }
 
+    fn encrypt_batch(&self, mut batch: Batch) -> Result<Batch, StoreError> {
+        for (tree, key, value) in &mut batch.changes {
+            if let Some(value) = value.as_mut().filter(|_| *tree != Tree::Meta) {
+                self.encrypt_in_place(*tree, key, value)?;
+            }
+        }
+        Ok(batch)
+    }
+
     /// Encrypts `value` in place, which avoids a second buffer for large log blocks.
     fn encrypt_in_place(&self, tree: Tree, key: &[u8], value: &mut Vec<u8>) -> Result<(), StoreError> {
         let encryption_error = || StoreError::Unusable { detail: "cannot encrypt a value".to_owned() };
         let nonce = build_nonce(self.current_key_index, self.nonce_counter.fetch_add(1, Ordering::Relaxed));
         let sealing_key = self.data_keys.last().ok_or_else(encryption_error)?;
-        value.reserve_exact(CIPHERTEXT_HEADER_BYTES + AES_256_GCM.tag_len());
+        value.reserve_exact(ENCRYPTION_OVERHEAD_BYTES);
         value.splice(..0, [CIPHERTEXT_FORMAT_VERSION].into_iter().chain(nonce));
         let nonce = Nonce::assume_unique_for_key(nonce);
         let tag = sealing_key.seal_in_place_separate_tag(
@@ -162,13 +173,12 @@ impl Store for EncryptedStore {
         self.apply_with_progress(batch, &|_| ())
     }
 
-    fn apply_with_progress(&self, mut batch: Batch, on_progress: &dyn Fn(usize)) -> Result<(), StoreError> {
-        for (tree, key, value) in &mut batch.changes {
-            if let Some(value) = value.as_mut().filter(|_| *tree != Tree::Meta) {
-                self.encrypt_in_place(*tree, key, value)?;
-            }
-        }
-        self.inner.apply_with_progress(batch, on_progress)
+    fn apply_with_progress(&self, batch: Batch, on_progress: &dyn Fn(usize)) -> Result<(), StoreError> {
+        self.inner.apply_with_progress(self.encrypt_batch(batch)?, on_progress)
+    }
+
+    fn apply_in_parts(&self, parts: BatchParts<'_>, on_readable: &mut dyn FnMut()) -> Result<(), StoreError> {
+        self.inner.apply_in_parts(&mut parts.map(|part| self.encrypt_batch(part?)), on_readable)
     }
 
     fn scan(
@@ -205,6 +215,22 @@ impl Store for EncryptedStore {
     fn compactions(&self) -> u64 {
         self.inner.compactions()
     }
+
+    fn check_health(&self) -> Result<(), StoreError> {
+        self.inner.check_health()
+    }
+
+    fn required_log_blocks(&self) -> std::ops::Range<u64> {
+        self.inner.required_log_blocks()
+    }
+
+    fn release_log_blocks_before(&self, block: u64) -> Result<(), StoreError> {
+        self.inner.release_log_blocks_before(block)
+    }
+
+    fn corrupt_database_count(&self) -> Result<u64, StoreError> {
+        self.inner.corrupt_database_count()
+    }
 }
 
 fn derive_data_key(key: &[u8; 32], salt: &[u8; 16]) -> [u8; 32] {
@@ -226,8 +252,10 @@ fn build_nonce(key_index: u32, counter: u64) -> [u8; NONCE_LEN] {
     nonce
 }
 
-fn associated_data(tree: Tree, key: &[u8]) -> Aad<Vec<u8>> {
-    Aad::from([&[CIPHERTEXT_FORMAT_VERSION, tree as u8], key].concat())
+fn associated_data(tree: Tree, key: &[u8]) -> Aad<SmallVec<[u8; 24]>> {
+    let mut data = SmallVec::from_slice(&[CIPHERTEXT_FORMAT_VERSION, tree as u8]);
+    data.extend_from_slice(key);
+    Aad::from(data)
 }
 
 fn decryption_error(tree: Tree, detail: &str) -> StoreError {

@@ -33,7 +33,16 @@ pub use crate::compat::store_keys::*;
 ///   past node incarnations have been pruned from the version vector.
 /// - Format 8 stores each session's owner and pruning floor, and keeps logouts apart from session lists. An earlier
 ///   release would miss those logouts.
-pub const DISK_FORMAT_VERSION: u32 = 8;
+/// - Format 9 packs the database's entries into segments, and stores the touches of small sessions as deltas. The
+///   encoding of records, and therefore replication, is unchanged.
+pub const DISK_FORMAT_VERSION: u32 = 9;
+
+/// A key of [`Tree::Meta`] that exists from a repair that could not tell which records were lost, until the node has
+/// copied its partitions from other replicas.
+pub(crate) const REBUILD_MARKER_KEY: [u8; 1] = [14];
+
+/// The key of [`Tree::Meta`] that records which nodes of the region have missed writes.
+pub(crate) const BACKLOGS_KEY: [u8; 1] = [15];
 
 /// The format version that [`prepend_version_byte`] puts at the start of a stored value.
 pub const VALUE_FORMAT_VERSION: u8 = 1;

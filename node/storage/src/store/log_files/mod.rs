@@ -105,6 +105,11 @@ impl LogFiles {
         numbers.take_while(|number| u128::from(*number) < to).take(items_max).collect()
     }
 
+    /// Returns the number after that of the last block. Numbers start at 1.
+    pub(super) fn end(&self) -> u64 {
+        self.highest_block_number_below(u128::MAX).unwrap_or(0).saturating_add(1)
+    }
+
     /// Returns the highest block number that is below `to`.
     fn highest_block_number_below(&self, to: u128) -> Option<u64> {
         let state = self.state.lock();

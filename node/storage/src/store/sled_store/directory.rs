@@ -1,67 +1,63 @@
-//! Manages a store's data directory, including its lock and the pointer to the current database.
+//! Manages a store's data directory: its lock, its format and the names of its databases.
 //!
 //! ```text
-//! LOCK          locked while a process has the store open
-//! CURRENT       the format, and the name of the current database
-//! SYNCED        the number of a recently synced batch, updated periodically
-//! BATCH-5       the journal of a large batch that is being applied
-//! db-00000001/  the sled database
-//! log/          the replication log
+//! LOCK               locked while a process has the store open
+//! CURRENT            the format, which earlier releases reject
+//! IDENTITY           a second copy of the node's identity and Raft state
+//! LOG-RANGE          the log blocks that recovery needs
+//! log/               the replication log
+//! segments/          the sled database
+//! segments.new/      a database that is being created, migrated, repaired or shrunk
+//! segments.old/      the database that a smaller one is replacing
+//! segments.corrupt/  a database that awaits its repair
+//! corrupt-1/         the original of a database that was not repaired completely
 //! ```
-//!
-//! `CURRENT` is changed only by renaming a complete, synced file over it. Any database that it does not name
-//! is either an unfinished copy or obsolete, and is removed at the next startup.
-//!
-//! `SYNCED` detects silent rollbacks. sled treats a corrupt block near the end of its file as a torn write,
-//! and drops everything after it without an error. A database that is older than `SYNCED` is rejected,
-//! because it may have lost the node's incarnation, which could then be reused.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-
 use super::super::StoreError;
-use super::super::files::{io_error_mapper, sync_directory};
-use super::large_batch::LargeBatchJournalFormat;
+use super::super::files::{io_error_mapper, list_file_names, read_if_present, replace_file, sync_directory};
+use super::database::DATA_FILE;
+use super::recovery::identity;
 
-/// The data directory formats that this release can open, newest last. The first line of the `CURRENT` file
-/// must be one of these strings.
-///
-/// The number in each string is the [`keys::DISK_FORMAT_VERSION`] that introduced that directory layout. Format 2
-/// is absent because it did not change the layout.
-///
-/// [`keys::DISK_FORMAT_VERSION`]: crate::store::keys::FORMAT_VERSION
-const SUPPORTED_DIRECTORY_FORMATS: [&str; 2] = [DIRECTORY_FORMAT_V1, "sojourn store format 3"];
-const DIRECTORY_FORMAT_V1: &str = "sojourn store format 1";
+/// The first line of `CURRENT` is this text and the data format that introduced the directory's layout. Until a
+/// migration has finished, the content of the old file follows.
+const FORMAT_PREFIX: &str = "sojourn store format ";
+const DIRECTORY_FORMAT: u32 = 9;
+const FORMAT_FILE: &str = "CURRENT";
 const LOCK_FILE: &str = "LOCK";
-const DATABASE_POINTER_FILE: &str = "CURRENT";
-const DATABASE_POINTER_TEMP_FILE: &str = "CURRENT.next";
-const SYNCED_BATCH_NUMBER_FILE: &str = "SYNCED";
-const SYNCED_BATCH_NUMBER_TEMP_FILE: &str = "SYNCED.next";
-const DATABASE_DIRECTORY_PREFIX: &str = "db-";
 const LOG_DIRECTORY: &str = "log";
+const ARCHIVE_PREFIX: &str = "corrupt-";
+pub(super) const LEGACY_DATABASE_PREFIX: &str = "db-";
 
 /// The maximum number of retries to lock the data directory. The lock may briefly still be held by a process
 /// that has just exited, or by a child process that inherited it.
 const LOCK_RETRIES_MAX: u32 = 20;
 const LOCK_RETRY_DELAY_MS: u64 = 25;
 
+#[derive(Clone, Copy)]
+pub(super) enum DatabaseRole {
+    Current,
+    Unfinished,
+    Corrupt,
+    Replaced,
+}
+
+/// Where a release before data format 9 stored its data.
+pub(super) struct LegacyLayout {
+    pub(super) database_name: String,
+    pub(super) contains_log: bool,
+}
+
 /// A data directory that this process has locked.
 pub(super) struct DataDirectory {
-    path: PathBuf,
-    current_database_number: Mutex<u32>,
-    /// Whether, at startup, the directory had the old layout that stores the replication log inside the
-    /// database instead of in separate files.
-    needs_log_migration: bool,
-    /// The highest batch number that this process has saved in the `SYNCED` file. All batches up to that
-    /// number are durable.
-    last_saved_synced_batch_number: Mutex<u64>,
-    // This file is kept open to hold the lock. The operating system releases the lock when the process exits,
-    // even after a crash.
+    pub(super) path: PathBuf,
+    /// Set if the directory needed a migration when it was opened.
+    pub(super) legacy_layout: Option<LegacyLayout>,
+    // The operating system releases the lock when the process exits, even after a crash.
     _lock: File,
 }
 
@@ -70,126 +66,99 @@ impl DataDirectory {
     pub(super) fn open(path: &Path) -> Result<Self, StoreError> {
         fs::create_dir_all(path).map_err(io_error_mapper("creating the data directory"))?;
         check_no_unrelated_files(path)?;
-        let lock = acquire_directory_lock(path)?;
-        let (format, current) = match read_format_and_database_number(path)? {
-            Some(found) => found,
-            None => {
-                write_database_pointer_file(path, 1)?;
-                ("", 1)
-            }
-        };
-        let directory = Self {
-            path: path.to_owned(),
-            current_database_number: Mutex::new(current),
-            needs_log_migration: format == DIRECTORY_FORMAT_V1,
-            last_saved_synced_batch_number: Mutex::new(0),
-            _lock: lock,
-        };
-        // Only the first database is named in `CURRENT` before it is created. Any other must already exist.
-        if current != 1 && !directory.current_database_path().join("db").exists() {
-            let detail =
-                format!("the database named in {DATABASE_POINTER_FILE} is missing from {}", path.display());
+        let mut directory =
+            Self { path: path.to_owned(), legacy_layout: None, _lock: acquire_directory_lock(path)? };
+        let file = read_if_present(&path.join(FORMAT_FILE))?;
+        let text = String::from_utf8_lossy(file.as_deref().unwrap_or_default());
+        if let Some(format) = text.lines().next().and_then(parse_format).filter(|it| *it > DIRECTORY_FORMAT) {
+            let detail = format!("a newer release wrote it in format {format}; run the newer release");
             return Err(StoreError::Unusable { detail });
+        }
+        if text == format_text(None) {
+            return Ok(directory);
+        }
+        // The other files reveal the current layout, so a corrupt format file can be replaced.
+        if file.is_none()
+            || directory.contains(identity::FILE_NAME)?
+            || directory.has_database(DatabaseRole::Current)?
+        {
+            directory.save_format(None)?;
+        } else {
+            directory.legacy_layout = Some(directory.parse_legacy_layout(&text)?);
         }
         Ok(directory)
     }
 
-    /// Returns the path of the current database.
-    pub(super) fn current_database_path(&self) -> PathBuf {
-        self.database_path(*self.current_database_number.lock())
+    fn parse_legacy_layout(&self, text: &str) -> Result<LegacyLayout, StoreError> {
+        let mut lines = text.lines().rev();
+        let name =
+            lines.next().and_then(|name| name.strip_prefix(LEGACY_DATABASE_PREFIX)?.parse::<u32>().ok());
+        let (Some(number), Some(format @ (1 | 3))) = (name, lines.next().and_then(parse_format)) else {
+            let place = self.path.join(FORMAT_FILE).display().to_string();
+            return Err(StoreError::Corrupt {
+                place,
+                detail: "it does not name a format and a database".to_owned(),
+            });
+        };
+        let database_name = format!("{LEGACY_DATABASE_PREFIX}{number:08}");
+        // Only the first database was named before it was created.
+        if number != 1 && !self.contains(Path::new(&database_name).join(DATA_FILE))? {
+            let detail =
+                format!("the database named in {FORMAT_FILE} is missing from {}", self.path.display());
+            return Err(StoreError::Unusable { detail });
+        }
+        Ok(LegacyLayout { database_name, contains_log: format == 1 })
     }
 
-    /// Returns the path of the directory that contains the log files.
+    pub(super) fn save_format(&self, migrating_from: Option<&LegacyLayout>) -> Result<(), StoreError> {
+        replace_file(&self.path, FORMAT_FILE, format_text(migrating_from).as_bytes())
+    }
+
+    pub(super) fn contains(&self, name: impl AsRef<Path>) -> Result<bool, StoreError> {
+        self.path.join(name).try_exists().map_err(io_error_mapper("listing the data directory"))
+    }
+
     pub(super) fn log_path(&self) -> PathBuf {
         self.path.join(LOG_DIRECTORY)
     }
 
-    /// Returns the path of the journal file that saves a large batch while it is applied in chunks. Each
-    /// `format` has its own file name.
-    pub(super) fn journal_path(&self, format: LargeBatchJournalFormat) -> PathBuf {
-        self.path.join(format.file_name)
+    pub(super) fn database_path(&self, role: DatabaseRole) -> PathBuf {
+        self.path.join(role.name())
     }
 
-    /// Returns whether, at startup, the replication log was still stored inside the database and had to be
-    /// moved to separate files.
-    pub(super) fn needs_log_migration(&self) -> bool {
-        self.needs_log_migration
+    pub(super) fn has_database(&self, role: DatabaseRole) -> Result<bool, StoreError> {
+        self.contains(role.name())
     }
 
-    /// Records that the replication log was moved from the database to separate files. From now on, those
-    /// files are authoritative, and releases that expect the old layout reject the directory.
-    pub(super) fn mark_log_migrated(&self) -> Result<(), StoreError> {
-        write_database_pointer_file(&self.path, *self.current_database_number.lock())
+    pub(super) fn rename_database(&self, from: DatabaseRole, to: DatabaseRole) -> Result<(), StoreError> {
+        self.move_database(from, &self.database_path(to))
     }
 
-    /// Returns the path at which a compaction should create its new database, after deleting any leftover
-    /// data at that path.
-    pub(super) fn prepare_compaction_target_path(&self) -> Result<PathBuf, StoreError> {
-        let next = self.database_path(self.current_database_number.lock().saturating_add(1));
-        remove_directory(&next)?;
-        Ok(next)
+    fn move_database(&self, from: DatabaseRole, to: &Path) -> Result<(), StoreError> {
+        let renamed = fs::rename(self.database_path(from), to).and_then(|()| sync_directory(&self.path));
+        renamed.map_err(io_error_mapper("renaming a database"))
     }
 
-    /// Makes the database that a compaction has just created the current database. The switch is durable when
-    /// this returns.
-    pub(super) fn switch_to_compacted_database(&self) -> Result<(), StoreError> {
-        let mut current = self.current_database_number.lock();
-        let next = current.saturating_add(1);
-        write_database_pointer_file(&self.path, next)?;
-        *current = next;
-        Ok(())
+    /// Marks the database as corrupt, so that it is repaired before it is used again.
+    pub(super) fn set_database_aside(&self, error: &StoreError) -> Result<(), StoreError> {
+        sojourn_base::error!(%error, "the database is corrupt; setting it aside for a repair");
+        self.rename_database(DatabaseRole::Current, DatabaseRole::Corrupt)
     }
 
-    /// Records in the `SYNCED` file that all batches up to `batch_number` are synced.
-    pub(super) fn record_synced_batch(&self, batch_number: u64) -> Result<(), StoreError> {
-        let mut recorded = self.last_saved_synced_batch_number.lock();
-        if batch_number > *recorded {
-            let text = format!("{batch_number}\n");
-            replace_file_atomically(
-                &self.path,
-                SYNCED_BATCH_NUMBER_FILE,
-                SYNCED_BATCH_NUMBER_TEMP_FILE,
-                &text,
-            )
-            .map_err(io_error_mapper("saving the last synced batch number"))?;
-            *recorded = batch_number;
+    /// Keeps the original of a repaired database, if there is one, and returns its new path.
+    pub(super) fn archive_corrupt_database(&self) -> Result<Option<PathBuf>, StoreError> {
+        if !self.has_database(DatabaseRole::Corrupt)? {
+            return Ok(None);
         }
-        Ok(())
+        let last = self.archive_numbers()?.into_iter().max().unwrap_or(0);
+        let path = self.path.join(format!("{ARCHIVE_PREFIX}{}", u64::from(last) + 1));
+        self.move_database(DatabaseRole::Corrupt, &path)?;
+        Ok(Some(path))
     }
 
-    /// Checks that the database has not lost synced data, by comparing the number of its last batch,
-    /// `batch_number`, with the number in the `SYNCED` file.
-    pub(super) fn check_no_synced_batches_lost(&self, batch_number: u64) -> Result<(), StoreError> {
-        let corrupt = |detail| StoreError::Corrupt {
-            place: self.current_database_path().display().to_string(),
-            detail,
-        };
-        let text = match fs::read_to_string(self.path.join(SYNCED_BATCH_NUMBER_FILE)) {
-            Ok(text) => text,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            Err(error) => return Err(io_error_mapper("reading the last synced batch number")(error)),
-        };
-        match text.trim().parse::<u64>() {
-            Ok(synced) if synced <= batch_number => Ok(()),
-            Ok(synced) => Err(corrupt(format!(
-                "it ends at batch {batch_number}, but batch {synced} was synced, so its most recent data is \
-                 corrupt"
-            ))),
-            Err(_) => Err(corrupt(format!("the file {SYNCED_BATCH_NUMBER_FILE} does not contain a number"))),
-        }
-    }
-
-    /// Removes all databases except the current one.
-    pub(super) fn remove_stale_databases(&self) -> Result<(), StoreError> {
-        let current = self.current_database_path();
-        for entry in fs::read_dir(&self.path).map_err(io_error_mapper("listing the data directory"))? {
-            let entry = entry.map_err(io_error_mapper("listing the data directory"))?;
-            let is_database = entry.file_name().to_string_lossy().starts_with(DATABASE_DIRECTORY_PREFIX);
-            if is_database && entry.path() != current {
-                remove_directory(&entry.path())?;
-            }
-        }
-        Ok(())
+    pub(super) fn archive_numbers(&self) -> Result<Vec<u32>, StoreError> {
+        let names = list_file_names(&self.path)?;
+        Ok(names.iter().filter_map(|name| name.strip_prefix(ARCHIVE_PREFIX)?.parse().ok()).collect())
     }
 
     /// Returns the available space on the file system, in bytes.
@@ -201,10 +170,28 @@ impl DataDirectory {
     pub(super) fn total_bytes(&self) -> Result<u64, StoreError> {
         directory_bytes(&self.path).map_err(io_error_mapper("measuring the data directory"))
     }
+}
 
-    fn database_path(&self, number: u32) -> PathBuf {
-        self.path.join(format!("{DATABASE_DIRECTORY_PREFIX}{number:08}"))
+impl DatabaseRole {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Current => "segments",
+            Self::Unfinished => "segments.new",
+            Self::Corrupt => "segments.corrupt",
+            Self::Replaced => "segments.old",
+        }
     }
+}
+
+fn parse_format(line: &str) -> Option<u32> {
+    line.strip_prefix(FORMAT_PREFIX)?.parse().ok()
+}
+
+fn format_text(migrating_from: Option<&LegacyLayout>) -> String {
+    let old_text = migrating_from.map(|layout| {
+        format!("{FORMAT_PREFIX}{}\n{}\n", if layout.contains_log { 1 } else { 3 }, layout.database_name)
+    });
+    format!("{FORMAT_PREFIX}{DIRECTORY_FORMAT}\n{}", old_text.unwrap_or_default())
 }
 
 fn acquire_directory_lock(path: &Path) -> Result<File, StoreError> {
@@ -228,73 +215,23 @@ fn acquire_directory_lock(path: &Path) -> Result<File, StoreError> {
     }
 }
 
-/// Checks that `path` is either a Sojourn data directory, which has a `CURRENT` file, or is empty. Any other
-/// directory is rejected, because it could contain unrelated data.
+/// Rejects a directory that is neither empty nor a data directory, because it could contain unrelated data.
 fn check_no_unrelated_files(path: &Path) -> Result<(), StoreError> {
-    if path.join(DATABASE_POINTER_FILE).exists() {
+    let names = list_file_names(path)?;
+    let has = |wanted: &str| names.iter().any(|name| name == wanted);
+    if has(FORMAT_FILE) || has(identity::FILE_NAME) && has(LOCK_FILE) {
         return Ok(());
     }
-    for entry in fs::read_dir(path).map_err(io_error_mapper("listing the data directory"))? {
-        let name = entry.map_err(io_error_mapper("listing the data directory"))?.file_name();
-        // The root of a new ext4 file system contains `lost+found`.
-        if name != LOCK_FILE && name != DATABASE_POINTER_TEMP_FILE && name != "lost+found" {
-            let detail = format!(
-                "{} contains {name:?} but no {DATABASE_POINTER_FILE} file, so it is not a Sojourn data directory; use an \
-                 existing data directory or an empty directory",
-                path.display()
-            );
-            return Err(StoreError::Unusable { detail });
-        }
-    }
-    Ok(())
-}
-
-fn read_format_and_database_number(path: &Path) -> Result<Option<(&'static str, u32)>, StoreError> {
-    let text = match fs::read_to_string(path.join(DATABASE_POINTER_FILE)) {
-        Ok(text) => text,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(io_error_mapper("reading the name of the current database")(error)),
-    };
-    let mut lines = text.lines();
-    let format_line = lines.next().unwrap_or_default();
-    let Some(format) = SUPPORTED_DIRECTORY_FORMATS.into_iter().find(|format| *format == format_line) else {
-        let detail = format!(
-            "{} specifies the unsupported format {format_line:?}; supported formats: {SUPPORTED_DIRECTORY_FORMATS:?}",
-            path.join(DATABASE_POINTER_FILE).display()
-        );
-        return Err(StoreError::Unusable { detail });
-    };
-    let number = lines.next().and_then(|name| name.strip_prefix(DATABASE_DIRECTORY_PREFIX)?.parse().ok());
-    number.map(|number| Some((format, number))).ok_or_else(|| StoreError::Corrupt {
-        place: path.join(DATABASE_POINTER_FILE).display().to_string(),
-        detail: "it does not name a database".to_owned(),
-    })
-}
-
-fn write_database_pointer_file(path: &Path, number: u32) -> Result<(), StoreError> {
-    let [.., format] = SUPPORTED_DIRECTORY_FORMATS;
-    let text = format!("{format}\n{DATABASE_DIRECTORY_PREFIX}{number:08}\n");
-    replace_file_atomically(path, DATABASE_POINTER_FILE, DATABASE_POINTER_TEMP_FILE, &text)
-        .map_err(io_error_mapper("saving the name of the current database"))
-}
-
-/// Replaces a file atomically and durably, by writing a temporary file and renaming it.
-fn replace_file_atomically(directory: &Path, name: &str, temp_name: &str, text: &str) -> std::io::Result<()> {
-    let mut next = File::create(directory.join(temp_name))?;
-    next.write_all(text.as_bytes())?;
-    next.sync_all()?;
-    fs::rename(directory.join(temp_name), directory.join(name))?;
-    sync_directory(directory)
-}
-
-/// Removes a directory and its contents. Does nothing if the directory does not exist.
-pub(super) fn remove_directory(path: &Path) -> Result<(), StoreError> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(io_error_mapper("removing an old database")(error))
-        }
-        _ => Ok(()),
-    }
+    // The root of a new ext4 file system contains `lost+found`.
+    let is_unrelated =
+        |name: &&String| ![LOCK_FILE, "CURRENT.next", "write-test", "lost+found"].contains(&name.as_str());
+    let Some(name) = names.iter().find(is_unrelated) else { return Ok(()) };
+    let detail = format!(
+        "{} contains {name:?} but no {FORMAT_FILE} file, so it is not a Sojourn data directory; use an existing data \
+         directory or an empty directory",
+        path.display()
+    );
+    Err(StoreError::Unusable { detail })
 }
 
 fn directory_bytes(path: &Path) -> std::io::Result<u64> {

@@ -1,0 +1,68 @@
+//! Recovers from a repair of the store that could not tell which records were lost.
+//!
+//! Any record may then be missing or outdated. The node keeps its records, because some writes may exist nowhere else,
+//! but forgets which writes it has received. It serves nothing until replication has merged in the partitions of
+//! intact replicas.
+//!
+//! The loss of log blocks that no checkpoint includes needs the same merge, but leaves the records consistent.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use crate::engine::{Engine, EngineError};
+use crate::store::keys::REBUILD_MARKER_KEY;
+use crate::store::{Batch, Store, StoreError, Tree};
+
+/// The marker's value if only the log was corrupt.
+const ONLY_LOG: &[u8] = b"log";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DataLoss {
+    LogBlocks,
+    UnknownRecords,
+}
+
+pub(super) fn detect_data_loss(
+    store: &dyn Store,
+    intact_blocks: &BTreeMap<u64, u64>,
+) -> Result<Option<DataLoss>, StoreError> {
+    if let Some(marker) = store.get(Tree::Meta, &REBUILD_MARKER_KEY)? {
+        return Ok(Some(if marker == ONLY_LOG { DataLoss::LogBlocks } else { DataLoss::UnknownRecords }));
+    }
+    let Some(block) = store.required_log_blocks().find(|block| !intact_blocks.contains_key(block)) else {
+        return Ok(None);
+    };
+    sojourn_base::error!(block, "the log has lost synced writes; they will be fetched from other replicas");
+    let mut batch = Batch::default();
+    batch.put(Tree::Meta, REBUILD_MARKER_KEY, ONLY_LOG);
+    store.apply(batch)?;
+    store.sync()?;
+    Ok(Some(DataLoss::LogBlocks))
+}
+
+impl Engine {
+    /// Unstable. Returns whether this node has lost unknown records, and must not serve its data to anyone.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_rebuilding(&self) -> bool {
+        self.shared.is_rebuilding.load(Ordering::Acquire)
+    }
+
+    /// Unstable. Records that every partition has been copied from an intact replica.
+    ///
+    /// # Errors
+    /// Fails if the disk fails.
+    #[doc(hidden)]
+    pub async fn finish_rebuild(&self) -> Result<(), EngineError> {
+        // No metadata from before the repair may remain on disk.
+        self.shared.partition_states.iter().for_each(|cell| cell.state.lock().mark_metadata_changed());
+        self.persist().await?;
+        let mut batch = Batch::default();
+        batch.remove(Tree::Meta, REBUILD_MARKER_KEY);
+        self.shared
+            .run_store_operation(|shared| shared.store.apply(batch).and_then(|()| shared.store.sync()))
+            .await?;
+        self.shared.is_rebuilding.store(false, Ordering::Release);
+        Ok(())
+    }
+}

@@ -1,0 +1,104 @@
+//! Opens the database at startup, and repairs it if it is corrupt.
+//!
+//! A corrupt database is renamed first, which works on a full disk, and is never written again. Its replacement is
+//! built under another name, so that an interrupted repair simply starts over.
+
+pub(super) mod identity;
+pub(super) mod log_range;
+mod salvage;
+mod sled_file;
+pub(super) mod sync_mark;
+
+use std::path::Path;
+
+use self::sync_mark::SyncMark;
+use super::database::{SledDatabase, corruption};
+use super::directory::{DataDirectory, DatabaseRole};
+use super::migration;
+use super::segments::{Relocation, SegmentLog};
+use crate::store::files::remove_if_present;
+use crate::store::keys::REBUILD_MARKER_KEY;
+use crate::store::{StoreError, Tree};
+
+/// Opens the directory's database, after creating, migrating or repairing it if necessary.
+pub(super) fn open_database(directory: &DataDirectory, cache_bytes: u64) -> Result<SegmentLog, StoreError> {
+    Relocation::recover(directory)?;
+    let current = directory.database_path(DatabaseRole::Current);
+    let segments = if let Some(legacy) = &directory.legacy_layout {
+        migration::migrate(directory, legacy, cache_bytes)?
+    } else if directory.has_database(DatabaseRole::Current)? {
+        // A crash may have interrupted the last step of a repair.
+        directory.archive_corrupt_database()?;
+        match open_existing(&current, cache_bytes) {
+            Err(error @ StoreError::Corrupt { .. }) => {
+                directory.set_database_aside(&error)?;
+                repair(directory, cache_bytes)?
+            }
+            opened => opened?,
+        }
+    } else if directory.has_database(DatabaseRole::Corrupt)? || directory.contains(identity::FILE_NAME)? {
+        repair(directory, cache_bytes)?
+    } else {
+        let segments = create(&directory.database_path(DatabaseRole::Unfinished), cache_bytes)?;
+        directory.rename_database(DatabaseRole::Unfinished, DatabaseRole::Current)?;
+        segments
+    };
+    migration::remove_legacy_files(directory)?;
+    remove_if_present(&directory.database_path(DatabaseRole::Unfinished))?;
+    Ok(segments)
+}
+
+pub(super) fn open_existing(path: &Path, cache_bytes: u64) -> Result<SegmentLog, StoreError> {
+    let mark = SyncMark::read(path)?;
+    let last_synced =
+        mark.last_synced().ok_or_else(|| corruption("its sync mark is unreadable".to_owned()))?;
+    sled_file::verify(path, last_synced.number)?;
+    let segments = SegmentLog::load(SledDatabase::open(path, cache_bytes)?, Some(last_synced))?;
+    // Startup needs these values, so their corruption must be found now, while it can still be repaired.
+    for tree in identity::TREES.into_iter().chain([Tree::Partitions]) {
+        segments.scan(tree, &[], None, usize::MAX)?;
+    }
+    // The segments beyond the mark now count as durable.
+    segments.writer().sync(path)?;
+    Ok(segments)
+}
+
+/// Creates an empty database, in place of anything at `path`.
+pub(super) fn create(path: &Path, cache_bytes: u64) -> Result<SegmentLog, StoreError> {
+    remove_if_present(path)?;
+    let segments = SegmentLog::load(SledDatabase::open(path, cache_bytes)?, None)?;
+    segments.writer().sync(path)?;
+    Ok(segments)
+}
+
+fn repair(directory: &DataDirectory, cache_bytes: u64) -> Result<SegmentLog, StoreError> {
+    let source = directory.database_path(DatabaseRole::Corrupt);
+    let target = directory.database_path(DatabaseRole::Unfinished);
+    remove_if_present(&target)?;
+    let database = SledDatabase::open(&target, cache_bytes)?;
+    let salvage = salvage::copy_segments(&source, &database, &target)?;
+    let segments = SegmentLog::load(database, SyncMark::read(&target)?.last_synced())?;
+    let mut batch = identity::restoration(&directory.path, &segments, salvage.has_all_key_lists)?;
+    if !salvage.has_all_key_lists {
+        batch.put(Tree::Meta, REBUILD_MARKER_KEY, []);
+    }
+    let mut writer = segments.writer();
+    writer.extend_batch(batch)?;
+    writer.end_batch();
+    writer.sync(&target)?;
+    drop(writer);
+    directory.rename_database(DatabaseRole::Unfinished, DatabaseRole::Current)?;
+    if salvage.has_all_key_lists && salvage.corrupt_value_count == 0 {
+        remove_if_present(&source)?;
+        sojourn_base::warn!("repaired the database without any loss");
+    } else {
+        let original = directory.archive_corrupt_database()?.unwrap_or_default();
+        sojourn_base::warn!(
+            corrupt_values = salvage.corrupt_value_count,
+            needs_rebuild = !salvage.has_all_key_lists,
+            original = %original.display(),
+            "repaired the database; the lost records will be fetched from other replicas"
+        );
+    }
+    Ok(segments)
+}
