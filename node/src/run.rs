@@ -463,6 +463,8 @@ impl RunningNode {
         });
         grpc_api.request_service().redis_key_service().configure(RedisKeySettings {
             strict_consistency: extensions.redis.strict_consistency,
+            lazy_ttl_refresh: extensions.redis.lazy_ttl_refresh,
+            queue_timeout: Duration::from_millis(extensions.redis.queue_timeout_ms.into()),
             trace_sampler: TraceSampler::new(&config.telemetry),
         });
         let stopping = &stream_shutdown.stopping;
@@ -539,6 +541,7 @@ impl RunningNode {
     /// shutdown loses neither.
     async fn drain_requests_and_replication(&self) {
         self.grpc_api.wait_until_idle().await;
+        self.engine.release_lazy_writes();
         self.replication.flush_to_peers().await;
         self.replication.leave_in_sync_set().await;
         // Once replication has stopped, peers no longer forward requests to this node, so their forwarding

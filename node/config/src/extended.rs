@@ -45,12 +45,23 @@ pub struct ReplicationExtensions {
 
 /// Unstable. Further settings in `[redis]`.
 #[doc(hidden)]
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct RedisExtensions {
     /// Whether a write fails if it misses the consistency level of its namespace's policy. Default: `false`.
     pub strict_consistency: bool,
+    /// Whether a small TTL refresh of a session is answered before it has replicated. Default: `true`.
+    pub lazy_ttl_refresh: bool,
+    /// How long the commands of several connections may keep waiting before the node rejects late ones. 0 means no limit.
+    /// Default: 1,000.
+    pub queue_timeout_ms: u32,
+}
+
+impl Default for RedisExtensions {
+    fn default() -> Self {
+        Self { strict_consistency: false, lazy_ttl_refresh: true, queue_timeout_ms: 1_000 }
+    }
 }
 
 /// Unstable. What a node does when it cannot reach a majority of a region of three or more nodes.

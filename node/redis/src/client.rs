@@ -27,6 +27,7 @@ use super::error::{CommandResult, LOADING_ERROR, fail_with_reply};
 use super::events::KeyEventNotifier;
 use super::failover::AnnouncementSchedule;
 use super::keyspace::{CommitEffects, RecentlyReadKeys, Transaction, WritePlanner};
+use super::overload::OverloadDetector;
 use super::protocol::{CommandLimits, Reply};
 use super::rules::{KeyPrefixCounter, KeyPrefixRules};
 use super::script::{ScriptCache, ScriptConcurrencyLimiter};
@@ -65,6 +66,7 @@ pub(super) struct SharedServerState {
     /// Whether the node is closing its connections, or is about to.
     pub(super) is_moving_clients: AtomicBool,
     pub(super) announcements: Mutex<AnnouncementSchedule>,
+    pub(super) overload_detector: Mutex<OverloadDetector>,
 }
 
 impl SharedServerState {

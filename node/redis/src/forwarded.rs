@@ -123,7 +123,7 @@ impl SharedServerState {
             |planner: &WritePlanner<'_>| !planner.commit_effects.rules_that_discarded_writes.is_empty();
         let effect = batch.attempt_forwarded_command(
             key,
-            key_command.access,
+            key_command.access_for(command, &args),
             forwarded.may_only_update,
             unacknowledged,
             |key_view, context| {

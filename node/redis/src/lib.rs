@@ -30,6 +30,7 @@ mod forwarded;
 mod keyspace;
 mod listener;
 mod loading;
+mod overload;
 mod protocol;
 mod rules;
 mod script;

@@ -2,8 +2,6 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use bytes::Bytes;
-
 use super::arguments::{ExpiryFormat, escape_for_error_message, parse_integer, uppercase_keyword};
 use super::{Args, Command, KeyCommandResult};
 use crate::error::{CommandResult, fail_with_reply};
@@ -64,9 +62,13 @@ fn run_expire_command<'t>(
 }
 
 /// Returns whether a single-key command asks to delete its key, directly or through a time in the past.
-pub(crate) fn requests_delete(command: Command, parts: &[Bytes], now_ms: impl Fn() -> u64) -> bool {
+pub(crate) fn requests_delete(
+    command: Command,
+    parts: &[impl AsRef<[u8]>],
+    now_ms: impl Fn() -> u64,
+) -> bool {
     let has_option =
-        |option: &str| parts.get(2).is_some_and(|part| part.eq_ignore_ascii_case(option.as_bytes()));
+        |option: &str| parts.get(2).is_some_and(|part| part.as_ref().eq_ignore_ascii_case(option.as_bytes()));
     let (position, now) = match command.name {
         "del" | "unlink" | "getdel" => return true,
         "expire" | "pexpire" => (2, 0),
@@ -78,7 +80,7 @@ pub(crate) fn requests_delete(command: Command, parts: &[Bytes], now_ms: impl Fn
     };
     parts
         .get(position)
-        .is_some_and(|time| parse_integer(time).is_ok_and(|time| i128::from(time) <= now.into()))
+        .is_some_and(|time| parse_integer(time.as_ref()).is_ok_and(|time| i128::from(time) <= now.into()))
 }
 
 pub(super) fn expire<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {

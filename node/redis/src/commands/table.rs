@@ -273,6 +273,17 @@ impl KeyCommand {
 
     /// Returns the access control role that a client needs in order to run the command: `app` if the command
     /// may write, and otherwise `read`.
+    /// Returns the access for a single-key command. One that keeps or compares the deadline must not miss a lazy refresh.
+    #[inline]
+    pub(crate) fn access_for(&self, command: Command, args: Args<'_>) -> RedisKeyAccessMode {
+        let reads_deadline = match command.name {
+            "set" => args[3..].iter().any(|option| option.eq_ignore_ascii_case(b"keepttl")),
+            "expire" | "pexpire" | "expireat" | "pexpireat" => args.len() > 3,
+            name => matches!(name, "append" | "setrange" | "incr" | "decr" | "incrby" | "decrby"),
+        };
+        RedisKeyAccessMode { needs_locks: self.access.needs_locks || reads_deadline, ..self.access }
+    }
+
     pub(crate) fn required_role(&self) -> Role {
         if self.access.may_write { Role::App } else { Role::Read }
     }

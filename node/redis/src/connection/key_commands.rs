@@ -7,6 +7,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use sojourn_base::telemetry::CommandCountBatch;
 use sojourn_model::session::Key;
+use sojourn_service::service::RequestPermit;
 use sojourn_service::service::keys::{AttemptError, PREFETCH_BATCH_SIZE, RedisFastPathContext};
 
 use super::Connection;
@@ -49,7 +50,9 @@ struct BufferedCommand<'a> {
 /// Parses a command that uses exactly one key, and returns the command and the key's name. Returns `None` for
 /// an invalid command, and for any other kind of command.
 #[inline]
-fn parse_single_key_command(parts: RawCommand<'_>) -> Option<(Command, &'static KeyCommand, &[u8])> {
+pub(super) fn parse_single_key_command(
+    parts: RawCommand<'_>,
+) -> Option<(Command, &'static KeyCommand, &[u8])> {
     let mut parts = parts.iter();
     let count = parts.len();
     let (command, key_command) = Command::find_single_key_command(parts.next()?, count)?;
@@ -57,14 +60,15 @@ fn parse_single_key_command(parts: RawCommand<'_>) -> Option<(Command, &'static 
 }
 
 impl Connection {
+    pub(super) fn may_batch_commands(&self) -> bool {
+        self.is_authenticated() && !self.multi_exec_state.is_in_multi_block() && !self.is_in_subscribed_mode()
+    }
+
     /// Starts the single-key commands at the front of `reader` as one batch. The batch ends at a command of
     /// any other kind, at a command that must wait for an in-flight command on the same key, or when the
     /// pipeline is full.
     pub(super) fn start_command_batch(&mut self, reader: &mut CommandReader) -> ActionAfterCommandBatch {
-        if !self.is_authenticated()
-            || self.multi_exec_state.is_in_multi_block()
-            || self.is_in_subscribed_mode()
-        {
+        if !self.may_batch_commands() {
             return ActionAfterCommandBatch::DispatchSingleCommand;
         }
         let keys = &self.client_context.server_state.key_service;
@@ -212,12 +216,13 @@ fn start_single_key_command(
     let span = client.server_state.key_service.start_span(command.name_for_audit_log(), "");
     let entered = span.enter();
     match client.acquire_permit_for(key_command.method(command), client.namespace()) {
+        Ok(permit) if try_lazy_refresh(client, pipeline, version, (batch, &permit), key, request) => {}
         Ok(permit) => {
             let mut planner = client.new_write_planner();
             let attempted = batch.attempt_request(
                 &permit,
                 key,
-                key_command.access,
+                key_command.access_for(command, args),
                 &mut pipeline.unacknowledged_writes,
                 |key_view, context| {
                     key_command.run_on_key(
@@ -251,4 +256,31 @@ fn start_single_key_command(
     drop(entered);
     pipeline.unacknowledged_writes.add_span(span);
     tally.record_call(command.table_index, Reply::is_encoded_error(&pipeline.staged_replies[reply_start..]));
+}
+
+/// Runs the command and appends its reply if it is a small TTL refresh. Returns whether it was one.
+#[inline]
+fn try_lazy_refresh(
+    client: &ClientContext,
+    pipeline: &mut ReplyPipeline,
+    version: ProtocolVersion,
+    (batch, permit): (&mut RedisFastPathContext<'_>, &RequestPermit<'_>),
+    key: Key,
+    KeyCommandInvocation { command, key_command, args }: KeyCommandInvocation<'_>,
+) -> bool {
+    if !matches!((command.name, args.len()), ("expire" | "pexpire", 3) | ("getex", 4)) {
+        return false;
+    }
+    let replies = &mut pipeline.staged_replies;
+    let reply_start = replies.len();
+    let mut planner = client.new_write_planner();
+    let is_applied = batch.attempt_lazy_refresh(permit, key, key_command.access, |key_view, context| {
+        key_command.run_on_key(args, (key_view, context), &mut planner, version, replies)
+    });
+    if is_applied {
+        client.apply_commit_effects(planner.commit_effects);
+    } else {
+        replies.truncate(reply_start);
+    }
+    is_applied
 }

@@ -5,6 +5,7 @@ mod dispatch;
 mod key_commands;
 mod login;
 mod pipeline;
+mod shedding;
 mod waiting_command;
 
 use std::future::poll_fn;
@@ -29,6 +30,7 @@ use super::channels::Subscriber;
 use super::client::{ClientContext, SharedServerState};
 use super::commands::MultiExecState;
 use super::listener::EstablishedConnection;
+use super::overload::Backlog;
 use super::protocol::{CommandLimits, CommandReader, ProtocolVersion, Reply};
 
 /// The command size limits for a client that has not authenticated yet, as in Redis.
@@ -158,6 +160,9 @@ impl Connection {
         disconnect: &CancellationToken,
     ) {
         let mut reader = CommandReader::default();
+        let mut backlog = Backlog::default();
+        let clock = self.client_context.server_state.env.clock.clone();
+        let queue_timeout = self.client_context.server_state.key_service.settings().queue_timeout;
         let mut close_schedule = CloseSchedule::new(disconnect);
         // Eviction interrupts only waits for the client. It never interrupts a command, because a commit at
         // several owners must not stop halfway.
@@ -166,6 +171,9 @@ impl Connection {
         loop {
             let has_commands = !self.is_closing && self.try_parse_commands(&mut reader);
             if has_commands && self.may_start_command() {
+                if self.shed_late_commands(&mut reader, &mut backlog) {
+                    continue;
+                }
                 match self.start_command_batch(&mut reader) {
                     ActionAfterCommandBatch::ContinueCommandLoop => {}
                     // Let other connections run their pending commands first, so that all replies are sent
@@ -205,12 +213,21 @@ impl Connection {
             let is_waiting = self.pipeline.has_queued_replies();
             let closes_if_idle =
                 close_schedule.condition == CloseCondition::WhenIdle && is_between_commands && !is_waiting;
-            let receive = poll_fn(|cx| reader.receive_input(|input| pin!(stream.read_buf(input)).poll(cx)));
+            let read_ahead_bytes =
+                if may_run_commands { backlog.read_ahead_bytes(clock.monotonic(), queue_timeout) } else { 0 };
+            let receive = poll_fn(|cx| {
+                reader.receive_input(|input| {
+                    input.reserve_exact(read_ahead_bytes);
+                    let bytes = std::task::ready!(pin!(stream.read_buf(input)).poll(cx)).unwrap_or(0);
+                    backlog.on_read(bytes, input.len() == input.capacity(), clock.monotonic(), queue_timeout);
+                    Poll::Ready(bytes)
+                })
+            });
             // Input and pub/sub messages are read only while the pipeline has capacity, which applies
             // backpressure.
             tokio::select! {
                 is_open = self.pipeline.wait_for_next_replies(), if is_waiting => self.is_closing |= !is_open,
-                received = receive, if has_room => self.is_closing = !received.is_ok_and(|bytes| bytes > 0),
+                received_bytes = receive, if has_room => self.is_closing = received_bytes == 0,
                 message = next_pubsub_message(&mut self.subscriber), if has_room => match message {
                     Some(message) => message.encode(self.protocol_version, &mut self.pipeline.staged_replies),
                     None => return,

@@ -113,8 +113,13 @@ impl WaitingCommand {
             Ok(key_command.run(keys, &args).map_or_else(|error| error, |output| output.into_reply()))
         };
         let watched = WatchedKeyVersions::new();
-        let transaction =
-            self.client.run_transaction(&self.permit, names, (key_command.access, wait), &watched, run);
+        let transaction = self.client.run_transaction(
+            &self.permit,
+            names,
+            (key_command.access_for(self.command, &args), wait),
+            &watched,
+            run,
+        );
         let outcome = self.client.server_state.key_service.run_with_forwarding(transaction).await;
         outcome.unwrap_or_else(Some).unwrap_or(Reply::Nil)
     }

@@ -73,7 +73,7 @@ pub struct RedisFastPathContext<'k> {
     pub(super) service: &'k RedisKeyService,
     pub(super) partition_ownership: RwLockReadGuard<'k, PartitionOwnershipView>,
     pub(super) policy: RedisKeyPolicy,
-    context: KeyRequestContext<'k>,
+    pub(super) context: KeyRequestContext<'k>,
     pub(super) started_at: Duration,
     /// The monotonic time at which the batch's most recent write finished, or at which the batch started if
     /// it has not written yet.
@@ -83,6 +83,7 @@ pub struct RedisFastPathContext<'k> {
     in_flight_slot: Option<SemaphorePermit<'k>>,
     /// The number of requests that succeeded without anything to wait for.
     read_count: u32,
+    pub(super) lazy_refresh_count: u32,
 }
 
 impl RedisKeyService {
@@ -108,6 +109,7 @@ impl RedisKeyService {
             last_write_at: started_at,
             in_flight_slot: None,
             read_count: 0,
+            lazy_refresh_count: 0,
         })
     }
 }
@@ -203,21 +205,19 @@ impl RedisFastPathContext<'_> {
         if self.context.now_ms < self.policy.namespace_policy().ended_before_ms {
             return Err(AttemptError::MustWait(RedisSlowPathReason::FlushDbInProgress));
         }
-        if self.in_flight_slot.is_none() {
-            let priority = match requester {
-                Requester::Client(permit) => permit.priority(),
-                Requester::Peer { .. } => RequestPriority::Normal,
-            };
-            self.in_flight_slot = Some(match service.coordinator.acquire_in_flight_slot(priority) {
-                Ok(slot) => slot,
-                // The node may have been drained since the batch began. The slow path can still forward.
-                Err(failure) if failure.reason() == Reason::NotReady => {
-                    return Err(AttemptError::MustWait(RedisSlowPathReason::NoPartitionLease));
-                }
-                Err(failure) => return Err(failure.into()),
-            });
-        }
+        self.acquire_in_flight_slot(match requester {
+            Requester::Client(permit) => permit.priority(),
+            Requester::Peer { .. } => RequestPriority::Normal,
+        })?;
         let plan_write = |key_view: &mut RedisKeyView<'_>| {
+            if access.needs_locks
+                && key_view
+                    .live_key
+                    .as_ref()
+                    .is_some_and(|live| service.may_have_lazy_refresh(&live.record_view))
+            {
+                return Err(AttemptError::MustWait(RedisSlowPathReason::NeedsReplicaQuery));
+            }
             let logged_in = key_view.live_key.as_ref().filter(|live| !live.principal.is_empty());
             let has_principal = logged_in.is_some();
             let needs_listing_renewal = logged_in.is_some_and(|live| {
@@ -284,10 +284,27 @@ impl RedisFastPathContext<'_> {
         Ok(method)
     }
 
+    pub(super) fn acquire_in_flight_slot(
+        &mut self,
+        priority: RequestPriority,
+    ) -> AttemptResult<(), RedisSlowPathReason> {
+        if self.in_flight_slot.is_none() {
+            self.in_flight_slot = Some(match self.service.coordinator.acquire_in_flight_slot(priority) {
+                Ok(slot) => slot,
+                // The node may have been drained since the batch began. The slow path can still forward.
+                Err(failure) if failure.reason() == Reason::NotReady => {
+                    return Err(AttemptError::MustWait(RedisSlowPathReason::NoPartitionLease));
+                }
+                Err(failure) => return Err(failure.into()),
+            });
+        }
+        Ok(())
+    }
+
     /// Calls `handler` with the key's state, under the partition's lock. If the state cannot be determined
     /// from memory, returns the reason without calling `handler`.
     #[inline]
-    fn try_with_redis_key_state<T>(
+    pub(super) fn try_with_redis_key_state<T>(
         &self,
         key: Key,
         access: RedisKeyAccessMode,
@@ -333,10 +350,14 @@ impl RedisFastPathContext<'_> {
 }
 
 impl Drop for RedisFastPathContext<'_> {
-    /// Finishes the batch's reads, whose replies are sent together.
+    /// Finishes the batch's reads and lazy refreshes, whose replies are sent together.
     fn drop(&mut self) {
-        if self.read_count > 0 {
-            self.service.finish_requests(RequestMethod::Get, self.read_count, None, self.started_at);
+        for (method, count) in
+            [(RequestMethod::Get, self.read_count), (RequestMethod::Touch, self.lazy_refresh_count)]
+        {
+            if count > 0 {
+                self.service.finish_requests(method, count, None, self.started_at);
+            }
         }
     }
 }

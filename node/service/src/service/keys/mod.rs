@@ -7,6 +7,7 @@
 //! | `attempt` | Runs the handler synchronously on one key, or reports what it must wait for. |
 //! | `commands` | Forwards a single-key write, for its owner to attempt. |
 //! | `transaction` | The slow path: reads or locks the keys at their owners, runs the handler, and commits. |
+//! | `ttl_refresh` | Applies a small TTL refresh at any replica. |
 //! | `route`, `wire` | Send an operation to a partition's owner. |
 //! | `owner`, `locks` | Run those operations on the owner. |
 //! | `write` | Authorizes, applies and acknowledges writes, for both `attempt` and `owner`. |
@@ -38,6 +39,7 @@ mod scan;
 mod scripts;
 mod statistics;
 mod transaction;
+mod ttl_refresh;
 mod wire;
 mod write;
 
@@ -92,7 +94,7 @@ pub struct RedisKeyAccessMode {
     /// Whether a key that is unknown in this region is looked up in the other regions. Set for read commands.
     pub needs_cross_region_lookup: bool,
     /// Whether to lock the keys before running the command, instead of running it optimistically and retrying
-    /// after a conflict. Set for commands that are expensive or should not run twice.
+    /// after a conflict. Set for commands that are expensive, should not run twice, or need a key's exact deadline.
     pub needs_locks: bool,
 }
 
@@ -102,6 +104,9 @@ pub struct RedisKeyAccessMode {
 pub struct RedisKeySettings {
     /// Whether a write fails if it misses the quorum of its namespace's policy.
     pub strict_consistency: bool,
+    pub lazy_ttl_refresh: bool,
+    /// The wait for a command's start that indicates overload, or zero for no limit.
+    pub queue_timeout: Duration,
     pub trace_sampler: TraceSampler,
 }
 
@@ -128,6 +133,7 @@ pub struct RedisKeyService {
     settings: OnceLock<RedisKeySettings>,
     scripts: OnceLock<Arc<dyn ScriptStore>>,
     key_locks: KeyLockTable,
+    refresh_pauses: ttl_refresh::RefreshPauses,
     /// The commits that this node stands by for, by transaction ID.
     commit_copies: Mutex<BTreeMap<u64, transaction::CommitCopy>>,
     /// The monotonic time until which multi-key commands leave their keys to interrupted commits.
@@ -153,6 +159,7 @@ impl RedisKeyService {
             settings: OnceLock::new(),
             scripts: OnceLock::new(),
             commit_copies: Mutex::default(),
+            refresh_pauses: Default::default(),
             recovery_ends_at: Mutex::default(),
             access_control: parts.access_control,
             session_id_hash_secrets: parts.session_id_hash_secrets,
@@ -174,8 +181,10 @@ impl RedisKeyService {
         self.settings.get_or_init(|| settings);
     }
 
+    /// Unstable. Returns the settings.
+    #[doc(hidden)]
     #[inline]
-    fn settings(&self) -> RedisKeySettings {
+    pub fn settings(&self) -> RedisKeySettings {
         self.settings.get().copied().unwrap_or_default()
     }
 

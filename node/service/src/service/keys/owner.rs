@@ -64,6 +64,10 @@ impl RedisKeyService {
             PartitionOwnerOperation::FetchScripts(hashes) => {
                 Ok(PartitionOwnerResponse::Records(self.find_local_scripts(&hashes)))
             }
+            PartitionOwnerOperation::PauseRefreshes => {
+                Box::pin(self.pause_local_refreshes(&record_keys)).await?;
+                Ok(PartitionOwnerResponse::Done)
+            }
             PartitionOwnerOperation::FlushScripts => {
                 self.flush_local_scripts();
                 Ok(PartitionOwnerResponse::Done)

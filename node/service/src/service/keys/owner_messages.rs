@@ -50,6 +50,8 @@ pub(super) enum PartitionOwnerOperation {
     /// Returns the cached scripts with these hashes, as records.
     FetchScripts(Vec<Bytes>),
     FlushScripts,
+    /// Replicates the recipient's lazy TTL refreshes of the keys, and pauses further ones.
+    PauseRefreshes,
 }
 
 impl PartitionOwnerOperation {

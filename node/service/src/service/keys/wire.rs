@@ -32,10 +32,17 @@ impl RedisKeyRequestHandler for RedisKeyService {
             let serve = async {
                 let request = decode_request(request).ok_or_else(malformed_message_error)?;
                 // A graceful shutdown waits for accepted requests, and leaves new ones to the next owner.
-                // Aborts are always accepted, because they only release locks.
+                // Aborts and pauses are always accepted, because no other node can run them.
                 let _in_flight = match self.coordinator.acquire_in_flight_slot(request.operation.priority()) {
                     Ok(in_flight) => Some(in_flight),
-                    Err(_) if matches!(request.operation, PartitionOwnerOperation::Abort { .. }) => None,
+                    Err(_)
+                        if matches!(
+                            request.operation,
+                            PartitionOwnerOperation::Abort { .. } | PartitionOwnerOperation::PauseRefreshes
+                        ) =>
+                    {
+                        None
+                    }
                     Err(_) => return Ok(PartitionOwnerResponse::NotOwner),
                 };
                 self.coordinator
@@ -66,6 +73,7 @@ impl ExpectedResponseKind {
             PartitionOwnerOperation::Commit(_)
             | PartitionOwnerOperation::Abort { .. }
             | PartitionOwnerOperation::StandBy { .. }
+            | PartitionOwnerOperation::PauseRefreshes
             | PartitionOwnerOperation::FlushScripts => Self::SuccessWithoutData,
             PartitionOwnerOperation::Scan { .. } => Self::ScanPage,
         }
@@ -88,6 +96,7 @@ pub(super) fn encode_request(request: PartitionOwnerRequest, timeout: Duration) 
         PartitionOwnerOperation::FetchScripts(hashes) => {
             Kind::Scripts(pb::AccessScripts { hashes, is_flush: false })
         }
+        PartitionOwnerOperation::PauseRefreshes => Kind::PauseRefreshes(pb::PauseRefreshes {}),
         PartitionOwnerOperation::FlushScripts => {
             Kind::Scripts(pb::AccessScripts { hashes: Vec::new(), is_flush: true })
         }
@@ -131,6 +140,7 @@ fn decode_request(request: pb::KeyRequest) -> Option<PartitionOwnerRequest> {
             let priority = if is_logout { RequestPriority::Logout } else { RequestPriority::Normal };
             PartitionOwnerOperation::Read { transaction_id, coordinator, needs_cross_region_lookup, priority }
         }
+        Kind::PauseRefreshes(_) => PartitionOwnerOperation::PauseRefreshes,
         Kind::Scripts(scripts) if scripts.is_flush => PartitionOwnerOperation::FlushScripts,
         Kind::Scripts(scripts) => PartitionOwnerOperation::FetchScripts(scripts.hashes),
         Kind::Commit(commit) if commit.is_abort => {

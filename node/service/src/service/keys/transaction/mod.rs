@@ -107,7 +107,7 @@ impl RedisKeyService {
                 let mut transaction =
                     Transaction::new(self, permit.namespace().into(), permit.priority(), deadline);
                 transaction.add_keys(names)?;
-                transaction.run_until_committed(permit, access, handler).await
+                transaction.run_until_committed(permit, access, slow_path_reason.is_some(), handler).await
             };
             self.coordinator.run_with_priority(permit.priority(), None, transact).await
         };
@@ -169,6 +169,7 @@ impl<'a> Transaction<'a> {
         &mut self,
         permit: &RequestPermit<'_>,
         mut access: RedisKeyAccessMode,
+        is_single_command: bool,
         mut handler: impl FnMut(Vec<(&[u8], RedisKeyView<'_>)>, &KeyRequestContext<'_>) -> CommandHandlerOutcome
         + Send,
     ) -> Result<RequestMethod, Failure> {
@@ -176,6 +177,7 @@ impl<'a> Transaction<'a> {
         let generations_enabled = access.may_write && service.try_upgrade_data_format(self.deadline).await?;
         let mut script_reruns = 0;
         let mut conflicts = 0;
+        let mut paused_key_count = 0;
         for attempt in 0.. {
             // Release the previous attempt's locks. The new attempt gets a new ID, so a delayed abort cannot
             // release its locks.
@@ -192,6 +194,16 @@ impl<'a> Transaction<'a> {
                 service.wait_before_retry(self.deadline).await?;
                 continue;
             };
+            if access.may_write
+                && (access.needs_locks || !is_single_command)
+                && paused_key_count < self.key_states.len()
+                && let Some(keys) = self.keys_with_lazy_refreshes()
+            {
+                paused_key_count = self.key_states.len();
+                self.release_locks();
+                Box::pin(service.pause_lazy_refreshes(&keys, self.deadline)).await;
+                continue;
+            }
             let policy = service.coordinator.load_namespace_policy_for_redis(&self.namespace).await?;
             let now_ms = service.coordinator.engine.trusted_wall_ms()?;
             let statuses = self.load_key_statuses(&policy, now_ms).await?;
@@ -250,6 +262,7 @@ impl<'a> Transaction<'a> {
                         }
                         _ => {
                             conflicts += 1;
+                            paused_key_count = 0;
                             access.needs_locks = true;
                         }
                     }
@@ -259,6 +272,17 @@ impl<'a> Transaction<'a> {
             tokio::task::yield_now().await;
         }
         Err(wire::malformed_message_error())
+    }
+
+    /// Returns the keys whose records may lack a TTL refresh, unless there are none.
+    fn keys_with_lazy_refreshes(&self) -> Option<Vec<Key>> {
+        let may_lack_refresh = |slot: &&TransactionKeyState| {
+            SessionView::open(&slot.encoded_record, &self.service.coordinator.decode_limits)
+                .is_ok_and(|view| self.service.may_have_lazy_refresh(&view))
+        };
+        let keys: Vec<Key> =
+            self.key_states.iter().filter(may_lack_refresh).map(|slot| slot.record_key).collect();
+        (!keys.is_empty()).then_some(keys)
     }
 
     /// Returns whether locks at several owners may have ended through a failover. A single owner checks its own.
