@@ -131,6 +131,19 @@ def test_passes_identity(gateway, cluster, scripts):
     assert {name: payload.get(name) for name in expected} == expected, "the token's claims"
 
 
+def test_reuses_a_token_only_until_its_claims_change(gateway, cluster):
+    session_id = create(cluster)["sessionId"]
+
+    def claims():
+        token = gateway.admit(cookie(session_id)).headers["Authorization"]
+        return json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
+
+    wait_until("a token is reused", lambda: len({claims()["jti"] for _ in range(8)}) < 8)
+    changes = {"setAttributes": {"tenant": {"text": "other"}}}
+    cluster.call("eu", "Update", sessionId=session_id, changes=changes, options={"consistency": "CONSISTENCY_ALL"})
+    assert {claims()["tenant"] for _ in range(8)} == {"other"}
+
+
 def test_rejects_after_logout(gateway, cluster):
     session_id = create(cluster, "us")["sessionId"]
     gateway.admit(cookie(session_id))

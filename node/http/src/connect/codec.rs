@@ -1,8 +1,7 @@
-//! Converts messages between their Connect encodings and binary protobuf.
+//! Converts requests from their Connect encodings to binary protobuf.
 
-use bytes::Bytes;
 use prost::Message;
-use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
+use prost_reflect::{DynamicMessage, MessageDescriptor};
 use sojourn_base::status::{Failure, Reason};
 
 use super::json_size::check_json_size;
@@ -42,25 +41,6 @@ impl Codec {
         check_json_size(body)?;
         let message = parse_json(descriptor.clone(), body);
         Ok(message.map_err(|error| invalid_body(&descriptor, &describe(&error)))?.encode_to_vec())
-    }
-
-    /// Converts a binary protobuf response to this encoding.
-    pub(super) fn encode_response(
-        self,
-        descriptor: MessageDescriptor,
-        message: Bytes,
-    ) -> Result<Vec<u8>, Failure> {
-        if matches!(self, Self::Proto) {
-            return Ok(message.into());
-        }
-        let mut json = serde_json::Serializer::new(Vec::new());
-        // Without default values, a reader would have to know that a missing `active` means `false`.
-        let options = SerializeOptions::new().skip_default_fields(false);
-        DynamicMessage::decode(descriptor, message)
-            .ok()
-            .and_then(|message| message.serialize_with_options(&mut json, &options).ok())
-            .ok_or_else(|| Failure::new(Reason::Internal, "cannot encode the response as JSON"))?;
-        Ok(json.into_inner())
     }
 }
 

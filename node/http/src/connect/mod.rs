@@ -2,6 +2,7 @@
 
 mod codec;
 mod json_size;
+mod json_writer;
 mod openapi;
 mod schema;
 
@@ -78,15 +79,16 @@ impl HttpServer {
         *grpc_request.headers_mut() = headers;
         let response = self.call_service(connection, client, grpc_request).await;
         match read_grpc_response(response).await {
-            Ok(message) if matches!(codec, Codec::Json) && message.len() > LARGE_RESPONSE_BYTES => {
+            Ok(message) if matches!(codec, Codec::Proto) => Ok(message.into()),
+            Ok(message) if message.len() > LARGE_RESPONSE_BYTES => {
                 // JSON can be six times as large. A burst of conversions would starve the other tasks, including the
                 // evicted connections that have yet to free their memory.
                 let _memory = connection.memory().track_memory(message.len());
                 let _turn = self.json_conversion_turn.lock().await;
                 tokio::task::yield_now().await;
-                codec.encode_response(method.output(), message)
+                self.schema.response_to_json(request.uri().path(), &message)
             }
-            Ok(message) => codec.encode_response(method.output(), message),
+            Ok(message) => self.schema.response_to_json(request.uri().path(), &message),
             Err(status) if is_malformed_message_error(&status) => {
                 Err(invalid_body(&method.input(), "malformed protobuf"))
             }

@@ -14,7 +14,7 @@ impl Schema {
     pub(crate) fn openapi_json(&self) -> String {
         let mut schemas = BTreeMap::from([(ERROR_SCHEMA_NAME.to_owned(), error_schema())]);
         let paths: BTreeMap<&String, Value> = self
-            .0
+            .methods
             .iter()
             .filter(|(_, method)| is_unary(method))
             .map(|(path, method)| (path, json!({ "post": operation(method, &mut schemas) })))

@@ -86,6 +86,12 @@ impl LiveSession {
         Ok(session.with_user_generation(user_generation))
     }
 
+    /// Returns the time that no access token may outlast. Only the expiry time reflects a tightened policy.
+    pub(crate) fn token_deadline_ms(&self) -> u64 {
+        let ends_early = self.expires_at_ms < self.last_seen_ms.saturating_add(self.idle_timeout_ms);
+        if ends_early { self.expires_at_ms } else { self.absolute_deadline_ms }
+    }
+
     /// Returns how often a user has left the session.
     #[doc(hidden)]
     #[must_use]

@@ -219,6 +219,7 @@ impl AccessTokenService {
         TokenSession { session, session_key, new_session_id, causal_token }: TokenSession,
         attributes: AttributeClaims,
     ) -> Result<pb::MintResponse, Failure> {
+        let deadline_ms = session.token_deadline_ms();
         let user_generation = session.user_generation();
         let auth = session
             .auth
@@ -246,7 +247,7 @@ impl AccessTokenService {
         };
         let lifetime_ms =
             if request.lifetime_ms == 0 { TOKEN_LIFETIME_MS_DEFAULT } else { request.lifetime_ms };
-        let exp = now_ms.saturating_add(lifetime_ms).min(session.absolute_deadline_ms) / 1_000;
+        let exp = now_ms.saturating_add(lifetime_ms).min(deadline_ms) / 1_000;
         let jti: u128 = self.service.coordinator.env.rng.with(|rng| rng.random());
         let claims = Claims {
             iss: self.token_issuer.issuer.clone(),

@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use sojourn_base::status::Failure;
 use sojourn_config::GatewayConfig;
 use sojourn_model::session::AuthState;
 use sojourn_proto::token::v1::MintRequest;
 
 use super::access_tokens::{AccessTokenService, sid_claim};
+use super::recent_tokens::{RecentTokens, TokenInputs};
 use crate::access::{Caller, Method, Role};
 use crate::coordinator::{LogoutToken, ReadOptions, SessionOperation};
 use crate::service::{RequestPermit, SessionRequestService};
@@ -25,6 +27,7 @@ const GATEWAY_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct HttpOperations {
     service: Arc<SessionRequestService>,
     tokens: AccessTokenService,
+    recent_tokens: Mutex<RecentTokens>,
 }
 
 /// A live session that a gateway may admit.
@@ -44,7 +47,7 @@ impl HttpOperations {
     #[doc(hidden)]
     #[must_use]
     pub fn new(service: Arc<SessionRequestService>, tokens: AccessTokenService) -> Self {
-        Self { service, tokens }
+        Self { service, tokens, recent_tokens: Mutex::default() }
     }
 
     /// Returns the public keys of access tokens, as a JSON Web Key Set.
@@ -108,9 +111,30 @@ impl HttpOperations {
             claims_json: attributes.to_json(),
             access_token: None,
         };
-        if !gateway.audience.is_empty() && !admitted.auth.principal.is_empty() {
-            admitted.access_token =
-                Some(self.tokens.sign_token(permit, &mint, read, attributes).await?.access_token);
+        if gateway.audience.is_empty() || admitted.auth.principal.is_empty() {
+            return Ok(admitted);
+        }
+        let key = read.session_key;
+        let inputs = TokenInputs {
+            client: permit.caller().name().unwrap_or_default().to_owned(),
+            audience: gateway.audience.clone(),
+            lifetime_ms: gateway.token_lifetime_ms,
+            auth: admitted.auth.clone(),
+            user_generation: read.session.user_generation(),
+            session_period_ms: read.session.created_at_ms..read.session.token_deadline_ms(),
+            claims_json: admitted.claims_json.clone(),
+        };
+        let now_ms = self.service.coordinator.env.clock.wall_ms();
+        admitted.access_token = self.recent_tokens.lock().get(key, &inputs, now_ms);
+        if admitted.access_token.is_none() {
+            let signed = self.tokens.sign_token(permit, &mint, read, attributes).await?;
+            self.recent_tokens.lock().insert(
+                key,
+                inputs,
+                signed.access_token.clone(),
+                now_ms..signed.expires_at_ms,
+            );
+            admitted.access_token = Some(signed.access_token);
         }
         Ok(admitted)
     }

@@ -5,6 +5,7 @@
 mod access_tokens;
 mod endpoints;
 mod http_operations;
+mod recent_tokens;
 
 pub use access_tokens::AccessTokenService;
 pub use endpoints::{ClientCredentials, TokenEndpointError, TokenEndpoints};
