@@ -16,10 +16,11 @@ def pytest_addoption(parser):
     add = parser.getgroup("sojourn").addoption
     debug_build = Path(__file__).resolve().parents[1] / "target/debug"
     add("--binaries", type=Path, default=debug_build, metavar="DIR", help="the directory of sojourn and sojournd")
-    add("--old-binaries", type=Path, metavar="DIR", help="upgrade: the binaries of the previous release")
+    add("--old-binaries", type=Path, metavar="DIR", help="upgrade, storage: the binaries of the previous release")
     add("--old-package", type=Path, metavar="FILE", help="systemd: the Debian package to upgrade from")
     add("--screenshots", type=Path, metavar="DIR", help="console: save screenshots in this directory")
     add("--seed", type=int, default=0, help="redis_contract: the first seed of the differential test")
+    add("--stride", type=int, default=1, metavar="N", help="storage: inject only every Nth fault")
     add("--rounds", type=int, default=6, help="redis_contract: seeds on five nodes; one node gets twice as many")
 
 

@@ -1,8 +1,9 @@
-// Preloaded into a server to shift its wall clock, and to fill or stall its disk. shim.py controls it.
+// Preloaded into a server to shift its wall clock, and to fill, stall or interrupt its disk. shim.py controls it.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <signal.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -15,20 +16,23 @@
 
 #define NS_PER_S 1000000000
 
-enum disk { HEALTHY, FULL, STALLED };
+enum disk { HEALTHY, FULL, STALLED, KILLING };
 
 struct faults {
     int64_t clock_offset_ns;
     int64_t disk;
+    // The disk gets the next state in the change that takes this counter to zero.
+    _Atomic int64_t steps_left;
+    int64_t next_disk;
 };
 
-static const struct faults no_faults;
-static const volatile struct faults *faults = &no_faults;
+static struct faults no_faults;
+static volatile struct faults *faults = &no_faults;
 static int (*real_clock_gettime)(clockid_t, struct timespec *);
 
 __attribute__((constructor)) static void map_faults(void) {
-    int file = open(getenv("SHIM_FAULTS"), O_RDONLY);
-    faults = mmap(NULL, sizeof *faults, PROT_READ, MAP_SHARED, file, 0);
+    int file = open(getenv("SHIM_FAULTS"), O_RDWR);
+    faults = mmap(NULL, sizeof *faults, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
     if (faults == MAP_FAILED) abort();
     close(file);
     real_clock_gettime = dlsym(RTLD_NEXT, "clock_gettime");
@@ -58,10 +62,17 @@ time_t time(time_t *result) {
     return now.tv_sec;
 }
 
+static void count_step(void) {
+    if (faults->steps_left > 0 && --faults->steps_left == 0) faults->disk = faults->next_disk;
+    if (faults->disk == KILLING) raise(SIGKILL);
+}
+
 // Blocks while the disk is stalled. Sockets and the server's log are not on the disk.
 static int disk_accepts(int file) {
     struct stat status;
-    if (faults->disk == HEALTHY || file <= STDERR_FILENO || fstat(file, &status) || !S_ISREG(status.st_mode)) return 1;
+    if (faults->disk == HEALTHY && faults->steps_left <= 0) return 1;
+    if (file <= STDERR_FILENO || fstat(file, &status) || !(S_ISREG(status.st_mode) || S_ISDIR(status.st_mode))) return 1;
+    count_step();
     while (faults->disk == STALLED) usleep(10000);
     if (faults->disk == HEALTHY) return 1;
     errno = ENOSPC;
@@ -77,6 +88,8 @@ ssize_t writev(int file, const struct iovec *parts, int count) {
 }
 
 ssize_t pwrite64(int file, const void *data, size_t size, off64_t offset) {
+    // An interrupted write of the database is torn.
+    if (faults->steps_left == 1) syscall(SYS_pwrite64, file, data, size / 2, offset);
     return disk_accepts(file) ? syscall(SYS_pwrite64, file, data, size, offset) : -1;
 }
 
@@ -86,4 +99,23 @@ int fsync(int file) {
 
 int fdatasync(int file) {
     return disk_accepts(file) ? syscall(SYS_fdatasync, file) : -1;
+}
+
+int ftruncate64(int file, off64_t size) {
+    count_step();
+    return syscall(SYS_ftruncate, file, size);
+}
+
+int rename(const char *from, const char *to) {
+    count_step();
+    return syscall(SYS_renameat2, AT_FDCWD, from, AT_FDCWD, to, 0);
+}
+
+int unlinkat(int directory, const char *name, int flags) {
+    count_step();
+    return syscall(SYS_unlinkat, directory, name, flags);
+}
+
+int unlink(const char *path) {
+    return unlinkat(AT_FDCWD, path, 0);
 }

@@ -16,6 +16,7 @@ class Disk(IntEnum):
     HEALTHY = 0
     FULL = 1
     STALLED = 2
+    KILLING = 3
 
 
 def _compile(directory: Path) -> None:
@@ -27,7 +28,7 @@ class Shim:
 
     def __init__(self, file: Path) -> None:
         self.file = file
-        file.write_bytes(bytes(2 * FIELD.size))
+        file.write_bytes(bytes(4 * FIELD.size))
         library = tools.cached("shim", SOURCE.read_text(), _compile) / "shim.so"
         self.launcher = ["env", f"LD_PRELOAD={library}", f"SHIM_FAULTS={file}"]
 
@@ -35,7 +36,16 @@ class Shim:
         self._set_field(0, round(seconds * 1e9))
 
     def set_disk(self, state: Disk) -> None:
+        self._set_field(2, 0)
         self._set_field(1, state)
+
+    def set_disk_at_step(self, state: Disk, step: int) -> None:
+        """Counts from 1. Each write, sync, truncation, rename and deletion is a step."""
+        self._set_field(3, state)
+        self._set_field(2, step)
+
+    def disk(self) -> Disk:
+        return Disk(FIELD.unpack_from(self.file.read_bytes(), FIELD.size)[0])
 
     def _set_field(self, index: int, value: int) -> None:
         # The processes have mapped the file, so it must not be truncated.
