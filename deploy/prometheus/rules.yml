@@ -46,7 +46,7 @@ groups:
           remedy: Free up disk space or repair the disk. The node restarts itself when the disk recovers.
           runbook_url: docs/operate/alerts.md#sojourndiskrefuseswrites
       - alert: SojournDiskFills
-        # Compaction copies the data before it frees space, so keep as much free as the node uses (1 GiB minimum).
+        # A repair copies the data before it frees space, so keep as much free as the node uses (1 GiB minimum).
         expr: sojourn_disk_free_bytes < clamp_min(sojourn_disk_bytes, 2 ^ 30)
         for: 10m
         labels: {severity: ticket}

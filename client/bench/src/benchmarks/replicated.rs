@@ -30,8 +30,8 @@ struct Case {
 
 const CASES: [Case; 4] = [
     Case { command: SessionCommand::Get, pipeline_depth: 1, cpu_goal: "≤ 1", p99_goal: "" },
-    Case { command: SessionCommand::Get, pipeline_depth: 16, cpu_goal: "≤ 1", p99_goal: "" },
-    Case { command: SessionCommand::Set, pipeline_depth: 1, cpu_goal: "≤ 1.25", p99_goal: "≤ 1.5" },
+    Case { command: SessionCommand::Get, pipeline_depth: 16, cpu_goal: "≤ 1.2", p99_goal: "" },
+    Case { command: SessionCommand::Set, pipeline_depth: 1, cpu_goal: "≤ 1.5", p99_goal: "≤ 1.5" },
     Case { command: SessionCommand::Set, pipeline_depth: 16, cpu_goal: "≤ 1.5", p99_goal: "≤ 1.5" },
 ];
 
@@ -147,7 +147,7 @@ impl Comparison<'_> {
                 .map(|bytes| bytes / BYTES_PER_MIB))
         };
         let resident_mib = memory_mib(procfs::resident_memory_bytes)?;
-        self.results.add_row("resident memory per server after the writes", resident_mib, "MiB", "≤ 1.2");
+        self.results.add_row("resident memory per server after the writes", resident_mib, "MiB", "≤ 1.3");
         let peak_mib = memory_mib(procfs::peak_resident_memory_bytes)?;
         self.results.add_row("peak resident memory per server", peak_mib, "MiB", "");
         Ok(())

@@ -16,8 +16,8 @@ const CPU_UTILIZATION_MAX: f64 = 0.6;
 /// the machine's remaining memory to the session cache.
 const NON_SESSION_MEMORY_BYTES: u64 = 256 << 20;
 
-/// The number of copies of the data that must fit on disk. Compaction writes a new copy before it frees the
-/// old one.
+/// The number of copies of the data that must fit on disk. Outdated entries remain until a compaction, and a repair or a
+/// migration writes a new copy before it frees the old one.
 const DATA_COPIES_ON_DISK: u64 = 2;
 
 /// The default size of the replication log on disk.
@@ -176,9 +176,9 @@ mod tests {
         let without = estimate(0).unwrap();
         let with = estimate(1_000_000).unwrap();
         assert_eq!(with.cache_bytes_per_node, without.cache_bytes_per_node);
-        assert_eq!(with.tombstone_memory_bytes_per_node, 37_000_000);
-        assert_eq!(with.disk_bytes_per_node - without.disk_bytes_per_node, 412_000_000);
-        assert_eq!(estimate(1_000_000_000).unwrap().nodes_per_region, 7);
+        assert_eq!(with.tombstone_memory_bytes_per_node, 49_000_000);
+        assert_eq!(with.disk_bytes_per_node - without.disk_bytes_per_node, 316_000_000);
+        assert_eq!(estimate(1_000_000_000).unwrap().nodes_per_region, 9);
         assert_eq!(estimate(u64::MAX), None);
     }
 
@@ -188,6 +188,6 @@ mod tests {
             let workload = ExpectedWorkload { request_costs, ..three_region_workload(100_000, 0, 20_000) };
             estimate_smallest_cluster(&workload, &MACHINE).unwrap().nodes_per_region
         });
-        assert_eq!(node_counts, [3, 6]);
+        assert_eq!(node_counts, [3, 4]);
     }
 }

@@ -9,18 +9,18 @@ pub(super) struct RequestCosts {
     pub(super) remote_write_us: f64,
 }
 
-const GRPC_WRITE_US: f64 = 18.3;
-const GRPC_WRITE_US_PER_REPLICA: f64 = 22.0;
+const GRPC_WRITE_US: f64 = 14.7;
+const GRPC_WRITE_US_PER_REPLICA: f64 = 23.6;
 
 pub(super) const GRPC_COSTS: RequestCosts = RequestCosts {
-    read_us: 15.7,
+    read_us: 12.1,
     local_write_us: GRPC_WRITE_US + 2.0 * GRPC_WRITE_US_PER_REPLICA,
     remote_write_us: 3.0 * GRPC_WRITE_US_PER_REPLICA,
 };
 
 /// Other regions receive writes in batches, so a pipelined `SET` stands in for their cost.
 pub(super) const REDIS_COSTS: RequestCosts =
-    RequestCosts { read_us: 17.7, local_write_us: 237.0, remote_write_us: 138.0 };
+    RequestCosts { read_us: 24.0, local_write_us: 185.0, remote_write_us: 75.6 };
 
 /// The cache memory that one logged-in session uses in addition to its attribute names and values, in bytes.
 /// It includes the per-user record that lists the login.
@@ -30,8 +30,8 @@ pub(super) const SESSION_MEMORY_OVERHEAD_BYTES: u64 = 394;
 pub(super) const SESSION_DISK_OVERHEAD_BYTES: u64 = 809;
 
 /// A tombstone is not cached, but the indexes of the data on disk grow with it.
-pub(super) const TOMBSTONE_MEMORY_BYTES: u64 = 37;
-pub(super) const TOMBSTONE_DISK_BYTES: u64 = 206;
+pub(super) const TOMBSTONE_MEMORY_BYTES: u64 = 49;
+pub(super) const TOMBSTONE_DISK_BYTES: u64 = 158;
 
 /// The bytes sent to each other region to replicate one write, excluding the changed data. It assumes that
 /// writes are not batched.

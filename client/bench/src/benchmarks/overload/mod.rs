@@ -48,7 +48,7 @@ const DEPTH_MAX: usize = 16;
 const PEAK_DURATION_DIVISOR: u32 = 3;
 /// The write buffer is filled in steps of this length, until it stops growing.
 const FILL_STEP: Duration = Duration::from_millis(500);
-const FILL_STEPS_MAX: usize = 60;
+const FILL_STEPS_MAX: usize = 12;
 /// The share of the cache that the write buffer must reach to count as full. Its limit is three quarters, which
 /// includes the records that are being written.
 const FULL_WRITE_BUFFER_CACHE_SHARE: f64 = 0.65;

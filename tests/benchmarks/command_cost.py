@@ -1,0 +1,122 @@
+"""Counts what one Redis command costs a three-node region, and a Valkey primary with two replicas.
+
+Usage: python3 -m tests.benchmarks.command_cost BIN_DIR
+
+Needs Valkey 9, `ss`, and `perf` with access to tracepoints.
+"""
+
+import re
+import subprocess
+import sys
+import tempfile
+from contextlib import ExitStack
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.benchmarks.usage import counter, cpu_us, wait_until_idle
+from tests.benchmarks.valkey import EXPIRE, GET, SET, run_load, start_primary_and_replicas, write_each_key
+from tests.support.cluster import Cluster
+from tests.support.node import Node
+from tests.support.processes import run
+
+KEY_COUNT = 100_000
+CHANGED_KEY_COUNT = 10_000
+
+
+class Load(NamedTuple):
+    command: list[str]
+    connections: int
+    depth: int
+    requests: int
+
+
+class Deployment(NamedTuple):
+    pids: list[int]
+    ports: list[int]
+    nodes: list[Node]
+
+
+LOADS = [
+    Load(SET, 1, 1, 15_000),
+    Load(SET, 48, 1, 150_000),
+    Load(SET, 48, 16, 384_000),
+    Load(EXPIRE, 48, 1, 300_000),
+    Load(GET, 48, 1, 300_000),
+]
+
+
+def send(deployment: Deployment, load: Load) -> None:
+    run_load(deployment.ports, load.connections, load.requests, "-P", load.depth, "-r", KEY_COUNT, *load.command)
+
+
+def measure_cpu_us(deployment: Deployment, load: Load) -> float:
+    wait_until_idle(deployment.nodes, deployment.pids)
+    before = cpu_us(deployment.pids)
+    send(deployment, load)
+    wait_until_idle(deployment.nodes, deployment.pids)
+    return (cpu_us(deployment.pids) - before) / load.requests
+
+
+def peer_packet_count(deployment: Deployment) -> int:
+    """Between two loads, the only open connections are those to peers."""
+    ports = [node.grpc_port for node in deployment.nodes] or deployment.ports
+    condition = " or ".join(f"{side} = :{port}" for port in ports for side in ("sport", "dport"))
+    return sum(map(int, re.findall(r"data_segs_out:(\d+)", run("ss", "-ti", "state", "established", condition))))
+
+
+def count_events(deployment: Deployment, load: Load) -> list[float]:
+    """This is a separate run, because counting takes CPU time."""
+    load = load._replace(requests=load.requests // 5)
+    packets = peer_packet_count(deployment)
+    options = ["-x,", "-e", "raw_syscalls:sys_enter,context-switches", "-p", ",".join(map(str, deployment.pids))]
+    # The shell prints a line once perf is counting, and ends the count when its input closes.
+    command = ["perf", "stat", *options, "sh", "-c", "echo; cat"]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as perf:
+        if not (perf.stdout and perf.stdout.readline()):
+            sys.exit(perf.communicate()[1])
+        send(deployment, load)
+        counts = [int(line.split(",")[0]) for line in perf.communicate()[1].splitlines()]
+    return [count / load.requests for count in (peer_packet_count(deployment) - packets, *counts)]
+
+
+def print_disk_bytes(sojourn: Deployment, command: list[str]) -> None:
+    def log_bytes() -> int:
+        return sum(path.stat().st_size for node in sojourn.nodes for path in node.directory.glob("data/log/*"))
+
+    wait_until_idle(sojourn.nodes, sojourn.pids)
+    logged = log_bytes()
+    write_each_key(sojourn.ports[0], CHANGED_KEY_COUNT, command)
+    before = {name: counter(sojourn.pids, "io", name) for name in ("wchar", "rchar")}
+    wait_until_idle(sojourn.nodes, sojourn.pids)
+    totals = [log_bytes() - logged, *(counter(sojourn.pids, "io", name) - total for name, total in before.items())]
+    print("", command[0], *(total // CHANGED_KEY_COUNT for total in totals), "", sep=" | ", flush=True)
+
+
+def main(binaries: Path) -> None:
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        Cluster(binaries, Path(directory), eu=3) as cluster,
+        ExitStack() as stack,
+    ):
+        nodes = cluster.start().nodes
+        servers = start_primary_and_replicas(stack)
+        sojourn = Deployment([node.process.pid for node in nodes], [node.redis_port for node in nodes], nodes)
+        valkey = Deployment([server.process.pid for server in servers], [servers[0].port], [])
+        for deployment in (sojourn, valkey):
+            write_each_key(deployment.ports[0], KEY_COUNT, SET)
+        print("Bytes per command: log, checkpoint written, checkpoint read")
+        for command in (SET, EXPIRE):
+            print_disk_bytes(sojourn, command)
+        print("Sojourn / Valkey: CPU in µs, its ratio, packets to peers, system calls, context switches")
+        for load in LOADS:
+            counts = zip(count_events(sojourn, load), count_events(valkey, load), strict=True)
+            peer_us = measure_cpu_us(valkey, load)
+            own_us = measure_cpu_us(sojourn, load)
+            cells = [f"{own_us:.0f} / {peer_us:.0f}", f"{own_us / peer_us:.1f}"]
+            cells += [f"{own:.2f} / {peer:.2f}" for own, peer in counts]
+            print("", load.command[0], load.connections, load.depth, *cells, "", sep=" | ", flush=True)
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]).resolve())
