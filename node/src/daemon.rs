@@ -207,12 +207,14 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
         }
         .shared();
         if arguments.recover_majority {
- let store = open_encrypted_store(&config, &env)?;
+            let store = open_encrypted_store(&config, &env)?;
             println!("{}", recover_from_lost_raft_majority(&config, &env, store, &arguments.lost).await?);
             return Ok(());
         }
-        let Some(store) = open_store_or_stop(&config, &process, &env, shutdown.clone()).await? else { return Ok(()) };
-open_files::fit_connections_to_open_file_limit(&mut config);
+        let Some(store) = open_store_or_stop(&config, &process, &env, shutdown.clone()).await? else {
+            return Ok(());
+        };
+        open_files::fit_connections_to_open_file_limit(&mut config);
         if let Some(warning) = check::systemd_credential_warning(&config) {
             tracing::warn!("{warning}");
         }
@@ -224,7 +226,14 @@ open_files::fit_connections_to_open_file_limit(&mut config);
         let spawn = env.spawn.clone();
         let config = ExtendedConfig { base: config, extensions };
         let run_node = async {
-            let run = run_with_memory_budget(&process, Some(memory_budget), config, env, store.clone(), shutdown.clone());
+            let run = run_with_memory_budget(
+                &process,
+                Some(memory_budget),
+                config,
+                env,
+                store.clone(),
+                shutdown.clone(),
+            );
             match run.await {
                 // Raft and the startup give up at a disk error, from which a restart recovers.
                 Err(error) if store.check_health().is_err() => tracing::error!(%error, "the node has failed"),

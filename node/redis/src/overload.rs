@@ -60,7 +60,7 @@ impl Backlog {
     }
 }
 
-/// Tells lasting overload from a single stall, such as a failover.
+/// Distinguishes lasting overload from a single stall, such as a failover.
 #[derive(Default)]
 pub(super) struct OverloadDetector {
     /// The connections that were last late, and when, oldest first.

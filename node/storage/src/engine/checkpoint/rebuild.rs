@@ -1,4 +1,4 @@
-//! Recovers from a repair of the store that could not tell which records were lost.
+//! Recovers from a repair of the store that could not determine which records were lost.
 //!
 //! Any record may then be missing or outdated. The node keeps its records, because some writes may exist nowhere else,
 //! but forgets which writes it has received. It serves nothing until replication has merged in the partitions of

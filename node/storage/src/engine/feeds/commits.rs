@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use crate::engine::Engine;
 use crate::engine::log::LogEntry;
 
-/// The number of lazy entries that justifies a message of their own.
+/// The number of lazy entries that justifies a separate message.
 const LAZY_ENTRIES_MAX: usize = 256;
 
 /// A size-limited ring buffer that keeps this node's recent writes until all subscribers have read them.

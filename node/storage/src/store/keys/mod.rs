@@ -37,7 +37,7 @@ pub use crate::compat::store_keys::*;
 ///   encoding of records, and therefore replication, is unchanged.
 pub const DISK_FORMAT_VERSION: u32 = 9;
 
-/// A key of [`Tree::Meta`] that exists from a repair that could not tell which records were lost, until the node has
+/// A key of [`Tree::Meta`] that exists from a repair that could not determine which records were lost, until the node has
 /// copied its partitions from other replicas.
 pub(crate) const REBUILD_MARKER_KEY: [u8; 1] = [14];
 

@@ -63,7 +63,7 @@ pub(super) fn open_existing(path: &Path, cache_bytes: u64) -> Result<SegmentLog,
     Ok(segments)
 }
 
-/// Creates an empty database, in place of anything at `path`.
+/// Creates an empty database, replacing anything at `path`.
 pub(super) fn create(path: &Path, cache_bytes: u64) -> Result<SegmentLog, StoreError> {
     remove_if_present(path)?;
     let segments = SegmentLog::load(SledDatabase::open(path, cache_bytes)?, None)?;

@@ -1,6 +1,6 @@
 //! The file that records how far the segments are synced.
 //!
-//! sled cannot tell a corrupt end of its file from an interrupted write. The mark can. It consists of the newest key
+//! sled cannot distinguish a corrupt end of its file from an interrupted write. The mark can. It consists of the newest key
 //! lists, which no summary has yet, so a repair also learns from it which keys were lost.
 
 use std::path::Path;

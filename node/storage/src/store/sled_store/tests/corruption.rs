@@ -28,7 +28,7 @@ fn edit(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
 }
 
 /// Reads everything, and restarts once if the store asks for it. Returns the number of lost values, or `None` if the
-/// store cannot tell.
+/// store cannot determine that.
 fn count_losses(path: &Path, model: &Model) -> Option<usize> {
     let attempt = || {
         let store = SledStore::open(path, config()).unwrap();
