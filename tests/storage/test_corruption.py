@@ -189,3 +189,24 @@ def test_records_whose_only_copy_is_corrupt_are_discarded_and_counted(stack, bin
         lost_count = len(SESSIONS) - client("DBSIZE")
     assert 0 < lost_count <= 20
     assert sum(each.metric("sojourn_unrecoverable_records_total") for each in cluster.nodes) >= lost_count
+
+
+def test_logout_of_a_corrupt_record_needs_no_other_replica(stack, binaries, tmp_path):
+    cluster, sessions = start_with_sessions(stack, binaries, tmp_path, eu=1, us=1)
+    node, other = cluster.nodes
+    other.stop()
+    node.stop()
+    rng = random.Random(1)
+    for _ in range(60):
+        flip_bit(node.directory / "data/segments/db", rng)
+    node.restart()
+    with node.connect() as client:
+        live_keys = (key for key, values in sessions.possible_values.items() if None not in values)
+        key = next(key for key in live_keys if isinstance(client("GET", key), Error))
+        assert isinstance(client("SET", key, "stale"), Error)
+        assert (client("DEL", key), client("GET", key)) == (0, None)
+    sessions.possible_values[key] = [None]
+    other.start(binaries)
+    cluster.settle()
+    for each in cluster.nodes:
+        sessions.wait_until_served(each)

@@ -23,7 +23,7 @@ use super::record::record_version;
 use super::transaction::CommitCopy;
 use super::write::KeyWriteOutcome;
 use super::{RedisKeyService, UnacknowledgedWrites};
-use crate::coordinator::{Deadline, RedisKeyPolicy};
+use crate::coordinator::{Deadline, RedisKeyPolicy, RequestPriority};
 
 impl RedisKeyService {
     pub(super) async fn serve_as_partition_owner(
@@ -34,17 +34,15 @@ impl RedisKeyService {
         let PartitionOwnerRequest { namespace, record_keys, operation } = request;
         match operation {
             PartitionOwnerOperation::Read {
-                transaction_id, coordinator, needs_cross_region_lookup, ..
+                transaction_id,
+                coordinator,
+                needs_cross_region_lookup,
+                priority,
             } => {
-                let read = self.serve_read(
-                    &namespace,
-                    &record_keys,
-                    transaction_id,
-                    coordinator,
-                    needs_cross_region_lookup,
-                    deadline,
-                );
-                Box::pin(read).await
+                if needs_cross_region_lookup {
+                    Box::pin(self.look_up_keys(&namespace, &record_keys, deadline)).await?;
+                }
+                Box::pin(self.serve_read(&record_keys, transaction_id, coordinator, priority, deadline)).await
             }
             PartitionOwnerOperation::Commit(commit) => {
                 self.commit_transaction_as_owner(&namespace, &record_keys, commit, deadline).await
@@ -129,13 +127,21 @@ impl RedisKeyService {
         }
     }
 
+    async fn look_up_keys(&self, namespace: &str, keys: &[Key], deadline: Deadline) -> Result<(), Failure> {
+        let policy = self.coordinator.load_namespace_policy_for_redis(namespace).await?;
+        let look_up_if_unknown =
+            self.replication.partition_owners_and_leases(self.monotonic_now()).has_other_regions();
+        let look_up =
+            |key: &Key| self.coordinator.fetch_key_from_replicas(*key, &policy, look_up_if_unknown, deadline);
+        try_join_all(keys.iter().map(look_up)).await.map(drop)
+    }
+
     async fn serve_read(
         &self,
-        namespace: &str,
         keys: &[Key],
         transaction_id: u64,
         coordinator: Option<ReplicaId>,
-        needs_lookup: bool,
+        priority: RequestPriority,
         deadline: Deadline,
     ) -> Result<PartitionOwnerResponse, Failure> {
         let partitions = self.partitions_for_keys(keys);
@@ -145,15 +151,6 @@ impl RedisKeyService {
             keys: if takes_locks { keys } else { &[] },
             transaction_id,
         };
-        if needs_lookup {
-            let policy = self.coordinator.load_namespace_policy_for_redis(namespace).await?;
-            let look_up_if_unknown =
-                self.replication.partition_owners_and_leases(self.monotonic_now()).has_other_regions();
-            try_join_all(keys.iter().map(|key| {
-                self.coordinator.fetch_key_from_replicas(*key, &policy, look_up_if_unknown, deadline)
-            }))
-            .await?;
-        }
         let ownership_term = self.ownership_term();
         let holder = LockHolder { transaction_id, ownership_term, phase: LockPhase::Reading { coordinator } };
         for key in lock_guard.keys {
@@ -177,7 +174,16 @@ impl RedisKeyService {
             if bytes >= GRPC_MESSAGE_TARGET_BYTES {
                 break;
             }
-            let record = self.coordinator.load_key_record(*key, deadline).await?;
+            let record = match self.coordinator.load_key_record(*key, deadline).await {
+                // A logout deletes a corrupt record like one that has not been replicated here.
+                Err(failure)
+                    if failure.reason() == Reason::SessionIncomplete
+                        && priority == RequestPriority::Logout =>
+                {
+                    Bytes::new()
+                }
+                record => record?,
+            };
             bytes += record.len();
             records.push(record);
         }
@@ -219,6 +225,11 @@ impl RedisKeyService {
             return Ok(PartitionOwnerResponse::NotOwner);
         };
         let mut records = Vec::with_capacity(keys.len());
+        let is_deleted = |index| {
+            writes
+                .iter()
+                .any(|(at, write)| *at == index && matches!(write.action, RedisKeyAction::Delete { .. }))
+        };
         for (key, expected) in keys.iter().zip(expected_versions) {
             let lock = self.key_locks.try_acquire(
                 *key,
@@ -230,7 +241,14 @@ impl RedisKeyService {
             let engine = &self.coordinator.engine;
             let record = match engine.try_read_record_from_cache(*key) {
                 Some(cached) => cached,
-                None => Box::pin(engine.read(*key)).await?.map(|record| record.state),
+                None => match Box::pin(engine.read(*key)).await.map_err(Failure::from) {
+                    Err(failure)
+                        if failure.reason() == Reason::SessionIncomplete && is_deleted(records.len()) =>
+                    {
+                        None
+                    }
+                    record => record?.map(|record| record.state),
+                },
             };
             let record = record.unwrap_or_default();
             // One request of a multi-request commit skips the version check if it still holds its lock. Only

@@ -39,10 +39,16 @@ impl Engine {
             if state.pending_disk_cleanup().is_some() {
                 return Err(EngineError::not_ready("the key's partition has moved to other nodes"));
             }
-            if state.cached_record(&key).is_none()
-                && !matches!(state.look_up_record(&key, None), CacheLookup::Absent)
-            {
-                return Ok(None);
+            if state.cached_record(&key).is_none() {
+                match (state.look_up_record(&key, None), action) {
+                    (CacheLookup::Absent, _) => {}
+                    // This tombstone wins over whatever the lost record contained.
+                    (
+                        CacheLookup::LostAwaitingRepair,
+                        RedisKeyAction::Delete { allows_recreating_key: true, .. },
+                    ) => {}
+                    _ => return Ok(None),
+                }
             }
             // Namespace usage includes a record until it is revoked or lapses, even if it has expired.
             let was_counted = !matches!(action, RedisKeyAction::Update)
