@@ -90,6 +90,9 @@ impl MemoryBudget {
             };
             let limit = engine.cache_limit_bytes();
             engine.set_cache_limit_bytes(controller.next_limit(limit, engine.cache_bytes(), resident_bytes));
+            if limit < engine.config().cache_bytes_max() {
+                engine.evict_ahead();
+            }
             if resident_bytes > self.process_bytes && !std::mem::replace(&mut has_warned, true) {
                 tracing::warn!(
                     resident_bytes,
@@ -109,8 +112,8 @@ struct CacheLimitController {
     target_bytes: usize,
     /// The highest resident memory for which the cache has already been shrunk.
     ///
-    /// Eviction frees small blocks all over the heap. The allocator reuses them, but can rarely return them to
-    /// the system, so resident memory stays high. Only further growth may therefore shrink the cache again.
+    /// Eviction frees small blocks all over the heap. Their pages drain only as records are
+    /// replaced, so resident memory lags behind. Only further growth may therefore shrink the cache again.
     compensated_bytes: usize,
 }
 
@@ -128,7 +131,8 @@ impl CacheLimitController {
             return limit.min(cache_bytes).saturating_sub(growth).max(CACHE_LIMIT_BYTES_MIN.min(limit));
         }
         let spare_bytes = self.target_bytes.saturating_sub(resident_bytes);
-        if spare_bytes > 0 {
+        // A brief dip is normal, and must not make the same peak shrink the cache again.
+        if spare_bytes > HEADROOM_BYTES_MIN / 4 {
             self.compensated_bytes = self.target_bytes;
         }
         // Grow slowly, and only by memory that the cache has not been offered yet.

@@ -11,6 +11,7 @@ use crate::engine::shared::{EngineShared, SharedPartitionState};
 
 /// The maximum number of partitions from which one request tries to evict a record.
 const EVICTION_ATTEMPTS_PER_REQUEST_MAX: usize = 4;
+const EVICTION_BATCH_BYTES_MAX: usize = 4 << 20;
 
 impl Engine {
     /// Returns the memory that cached records use, in bytes.
@@ -23,6 +24,15 @@ impl Engine {
     #[must_use]
     pub fn cache_limit_bytes(&self) -> usize {
         self.shared.cache_limit_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Unstable. Makes room for the next records in one batch.
+    ///
+    /// A request that evicts a record immediately reuses its memory, so a shrunken cache would stay scattered over all of
+    /// its former pages. After a batch, the allocator fills its oldest pages first, and the others drain.
+    #[doc(hidden)]
+    pub fn evict_ahead(&self) {
+        self.shared.evict_until_free((self.cache_limit_bytes() / 16).min(EVICTION_BATCH_BYTES_MAX));
     }
 
     /// Changes the memory limit for cached records, and evicts the records that exceed it. The limit never
@@ -75,13 +85,19 @@ impl EngineShared {
         }
     }
 
-    /// Evicts records until the cache is within its limit, or until no evictable record is left.
+    pub(in crate::engine) fn evict_until_within_limit(&self) {
+        self.evict_until_free(0);
+    }
+
+    /// Evicts records until the cache is `free_bytes` below its limit, or until no evictable record is left.
     ///
     /// The partitions take turns, and drop out once they have nothing to evict. After many logins, one partition
     /// has nearly all clean records, and visiting the others for each of them would delay checkpoints for seconds.
-    pub(in crate::engine) fn evict_until_within_limit(&self) {
-        let is_over_limit =
-            || self.cache_bytes.load(Ordering::Relaxed) > self.cache_limit_bytes.load(Ordering::Relaxed);
+    fn evict_until_free(&self, free_bytes: usize) {
+        let is_over_limit = || {
+            self.cache_bytes.load(Ordering::Relaxed) + free_bytes
+                > self.cache_limit_bytes.load(Ordering::Relaxed)
+        };
         let mut turns: VecDeque<_> = self.partition_states.iter().map(|cell| (cell, 0)).collect();
         turns.rotate_left(self.next_eviction_partition_index.load(Ordering::Relaxed) % turns.len().max(1));
         while is_over_limit()
