@@ -28,6 +28,7 @@ impl ReplicationContext {
 
     pub(crate) async fn rebuild_from_peers(self: Arc<Self>, engine: Arc<Engine>) {
         let mut remaining: BTreeSet<Partition> = engine.config().partitions().collect();
+        let mut uncopied = Vec::new();
         let mut report_at = Duration::ZERO;
         while !remaining.is_empty() {
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -40,15 +41,21 @@ impl ReplicationContext {
                         "rebuilding the database from other replicas"
                     );
                 }
-                if self.try_rebuild_partition(partition).await {
+                let is_forced = self.may_rebuild_alone.load(Ordering::Relaxed);
+                let is_copied = self.try_rebuild_partition(partition, is_forced).await;
+                if is_copied || is_forced {
                     remaining.remove(&partition);
+                    uncopied.extend((!is_copied).then_some(partition));
                 }
             }
         }
-        match engine.finish_rebuild().await {
+        match engine.finish_rebuild(&uncopied).await {
             Ok(()) => {
                 self.is_rebuilding.store(false, Ordering::Release);
-                sojourn_base::info!("rebuilt the database from other replicas");
+                sojourn_base::info!(
+                    partitions_without_copy = uncopied.len(),
+                    "rebuilt the database from other replicas"
+                );
             }
             Err(error) => sojourn_base::error!(%error, "cannot save the rebuilt database"),
         }
@@ -56,7 +63,7 @@ impl ReplicationContext {
 
     /// Copies from enough replicas to overlap every majority of this region, because any single one may be outdated. If the
     /// region has no intact replica, does the same in another region.
-    async fn try_rebuild_partition(&self, partition: Partition) -> bool {
+    async fn try_rebuild_partition(&self, partition: Partition, is_forced: bool) -> bool {
         let me = self.local_origin.replica;
         let mut local = vec![me];
         let mut remote: BTreeMap<String, Vec<ReplicaId>> = BTreeMap::new();
@@ -73,7 +80,6 @@ impl ReplicationContext {
                 }
             }
         }
-        let is_forced = self.may_rebuild_alone.load(Ordering::Relaxed);
         match self.copy_from_region(partition, &local, is_forced).await {
             RegionCopy::Copied => return true,
             RegionCopy::Unreachable if !is_forced => return false,
@@ -84,7 +90,7 @@ impl ReplicationContext {
                 return true;
             }
         }
-        is_forced
+        false
     }
 
     async fn copy_from_region(
@@ -118,6 +124,7 @@ impl ReplicationContext {
             }
         }
         match (has_heard_from_all, copy_count) {
+            (false, 1..) if is_forced => RegionCopy::Copied,
             (false, _) => RegionCopy::Unreachable,
             (true, 0) => RegionCopy::NoIntactReplica,
             (true, _) => RegionCopy::Copied,

@@ -11,8 +11,8 @@ use sojourn_model::session::{Key, Partition, ReplicaId, VersionVector};
 use super::ReplicationContext;
 use crate::core::{CoreInput, DriverWaits, Event};
 use crate::fetch::{
-    FetchScope, RECORDS_REPAIRED_PER_FETCH_MAX, group_keys_by_partition, repair_lost_or_incomplete_records,
-    replicas_nearest_first,
+    FetchScope, RECORDS_REPAIRED_PER_FETCH_MAX, discard_unrecoverable_records, group_keys_by_partition,
+    repair_lost_or_incomplete_records, replicas_nearest_first,
 };
 use crate::idle_expiry::expire_idle_sessions;
 use crate::record_comparison::compare_records_with_nearest_replica;
@@ -126,32 +126,16 @@ impl ReplicationContext {
                 )
                 .ok()
         };
-        let (missing, responded) =
+        let (mut missing, responded) =
             repair_lost_or_incomplete_records(&*self.local_replica, partition, missing, replicas, fetch_from)
                 .await;
         let common_writes = common_writes.lock().take().filter(|_| responded.len() == replica_count);
-        match common_writes {
-            Some(vector) => (self.discard_unrecoverable_records(missing, &vector).await, responded),
-            None => (missing, responded),
+        if let Some(vector) = common_writes {
+            let count =
+                discard_unrecoverable_records(&*self.local_replica, partition, &mut missing, &vector).await;
+            self.unrecoverable_record_count.fetch_add(count, Ordering::Relaxed);
         }
-    }
-
-    /// Gives up the lost records that no replica has although all have caught up, and returns the other keys. Their only
-    /// copy was destroyed, and waiting for them would block their keys and users permanently.
-    async fn discard_unrecoverable_records(&self, keys: Vec<Key>, common_writes: &VersionVector) -> Vec<Key> {
-        let mut remaining = Vec::new();
-        for key in keys {
-            if self.local_replica.forgo(key, common_writes).await.unwrap_or(false) {
-                self.unrecoverable_record_count.fetch_add(1, Ordering::Relaxed);
-                sojourn_base::error!(
-                    partition = self.partition_for_key(key).0,
-                    "discarded a corrupt record that no replica has"
-                );
-            } else {
-                remaining.push(key);
-            }
-        }
-        remaining
+        (missing, responded)
     }
 
     pub(crate) fn partition_for_key(&self, key: Key) -> Partition {

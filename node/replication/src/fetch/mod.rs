@@ -12,6 +12,7 @@ use sojourn_storage::engine::WritesInPeerRecords;
 use tonic::Status;
 
 pub use order::{group_keys_by_partition, replicas_nearest_first};
+pub(crate) use partial_records::discard_unrecoverable_records;
 pub use partial_records::{RECORDS_REPAIRED_PER_FETCH_MAX, repair_lost_or_incomplete_records};
 pub use quorum_read::{ReadQuorumNotReached, read_from_quorum};
 

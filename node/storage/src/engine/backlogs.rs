@@ -2,7 +2,7 @@
 
 use super::{Engine, EngineError};
 use crate::store::keys::BACKLOGS_KEY;
-use crate::store::{Batch, Tree};
+use crate::store::save_metadata;
 
 impl Engine {
     /// Unstable. Returns what the previous process last saved, which is empty by default.
@@ -15,10 +15,8 @@ impl Engine {
     /// Unstable. Replaces the saved backlogs, and syncs them.
     #[doc(hidden)]
     pub async fn save_backlogs(&self, encoded: Vec<u8>) -> Result<(), EngineError> {
-        let mut batch = Batch::default();
-        batch.put(Tree::Meta, BACKLOGS_KEY, encoded);
         self.shared
-            .run_store_operation(|shared| shared.store.apply(batch).and_then(|()| shared.store.sync()))
+            .run_store_operation(|shared| save_metadata(&*shared.store, &BACKLOGS_KEY, Some(encoded)))
             .await
     }
 }

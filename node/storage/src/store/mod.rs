@@ -88,6 +88,12 @@ impl Batch {
     }
 }
 
+/// Sets or removes one key of [`Tree::Meta`], and syncs the store.
+pub(crate) fn save_metadata(store: &dyn Store, key: &[u8], value: Option<Vec<u8>>) -> Result<(), StoreError> {
+    store.apply(Batch { changes: vec![(Tree::Meta, key.to_vec(), value)] })?;
+    store.sync()
+}
+
 /// Unstable. The consecutive parts of one batch, which must not change the replication log.
 #[doc(hidden)]
 pub type BatchParts<'a> = &'a mut dyn Iterator<Item = Result<Batch, StoreError>>;

@@ -6,19 +6,20 @@
 
 use sojourn_model::session::{DecodeLimits, Partition, Session, SessionValidity};
 
+use super::withheld::{merge_stored_value, withhold};
 use crate::engine::disk::salvage;
 use crate::engine::partition::metadata::PartitionMetadata;
 use crate::store::keys::{RecordKey, StoreKey};
-use crate::store::{Batch, Store, StoreError, Tree};
+use crate::store::{Store, StoreError, Tree};
 
 /// The number of records to read from the store at a time.
 const RECORDS_PER_PAGE: usize = 256;
 
-/// Deletes the records for which `must_discard` returns true.
+/// Withholds the records for which `is_too_old` returns true.
 pub(super) fn rebuild_partition_metadata(
     store: &dyn Store,
     partition: Partition,
-    must_discard: impl Fn(&Session) -> bool,
+    is_too_old: impl Fn(&Session) -> bool,
 ) -> Result<PartitionMetadata, StoreError> {
     let mut metadata = PartitionMetadata { needs_digest_rebuild: true, ..PartitionMetadata::default() };
     let mut after = None;
@@ -37,12 +38,17 @@ pub(super) fn rebuild_partition_metadata(
         for (store_key, state) in page {
             let key = RecordKey::decode(&store_key)?.key;
             // A corrupt record is counted here, and quarantined later when the digest rebuild reads it.
-            let session =
+            let mut session =
                 state.and_then(|state| Session::decode(&state.into(), &DecodeLimits::default()).ok());
             after = Some(key);
-            if session.as_ref().is_some_and(&must_discard) {
-                let changes = [Tree::Records, Tree::Deltas].map(|tree| (tree, store_key.clone(), None));
-                store.apply(Batch { changes: changes.into() })?;
+            if let Some(session) = session.as_mut().filter(|session| is_too_old(session)) {
+                merge_stored_value(store, Tree::Deltas, &store_key, session)?;
+            }
+            if let Some(session) = session.take_if(|session| is_too_old(session)) {
+                let mut batch = withhold(store, RecordKey { partition, key }, session)?;
+                batch.remove(Tree::Deltas, store_key.clone());
+                batch.remove(Tree::Records, store_key);
+                store.apply(batch)?;
                 continue;
             }
             if session.is_some_and(|session| session.liveness(0) == SessionValidity::Partial) {

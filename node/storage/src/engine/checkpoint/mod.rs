@@ -15,6 +15,7 @@ mod records;
 mod replay;
 pub(super) mod rollback;
 mod stored_log;
+mod withheld;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

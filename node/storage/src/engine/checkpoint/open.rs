@@ -225,7 +225,6 @@ fn load_partitions(
         }
     }
     for (partition, slot) in config.partitions().zip(&mut stored).filter(|_| has_lost_records) {
-        // An outdated record could revive a key whose tombstone the peers have collected. They have every other record of that age.
         let is_too_old =
             |session: &Session| is_older_than_retention(newest_hlc(session) >> 16, clock.wall_ms());
         *slot = StoredPartition::StoredOnThisNode(Box::new(rebuild_partition_metadata(

@@ -9,9 +9,12 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use sojourn_model::session::Partition;
+
+use super::withheld::delete_withheld_records;
 use crate::engine::{Engine, EngineError};
 use crate::store::keys::REBUILD_MARKER_KEY;
-use crate::store::{Batch, Store, StoreError, Tree};
+use crate::store::{Store, StoreError, Tree, save_metadata};
 
 /// The marker's value if only the log was corrupt.
 const ONLY_LOG: &[u8] = b"log";
@@ -33,10 +36,7 @@ pub(super) fn detect_data_loss(
         return Ok(None);
     };
     sojourn_base::error!(block, "the log has lost synced writes; they will be fetched from other replicas");
-    let mut batch = Batch::default();
-    batch.put(Tree::Meta, REBUILD_MARKER_KEY, ONLY_LOG);
-    store.apply(batch)?;
-    store.sync()?;
+    save_metadata(store, &REBUILD_MARKER_KEY, Some(ONLY_LOG.to_vec()))?;
     Ok(Some(DataLoss::LogBlocks))
 }
 
@@ -48,19 +48,25 @@ impl Engine {
         self.shared.is_rebuilding.load(Ordering::Acquire)
     }
 
-    /// Unstable. Records that every partition has been copied from an intact replica.
+    /// Unstable. Records that every partition except `uncopied` has been copied from an intact replica.
     ///
     /// # Errors
     /// Fails if the disk fails.
     #[doc(hidden)]
-    pub async fn finish_rebuild(&self) -> Result<(), EngineError> {
+    pub async fn finish_rebuild(&self, uncopied: &[Partition]) -> Result<(), EngineError> {
+        for partition in uncopied {
+            self.restore_withheld_records(*partition).await?;
+        }
         // No metadata from before the repair may remain on disk.
         self.shared.partition_states.iter().for_each(|cell| cell.state.lock().mark_metadata_changed());
         self.persist().await?;
-        let mut batch = Batch::default();
-        batch.remove(Tree::Meta, REBUILD_MARKER_KEY);
         self.shared
-            .run_store_operation(|shared| shared.store.apply(batch).and_then(|()| shared.store.sync()))
+            .run_store_operation(|shared| {
+                for partition in shared.config.partitions() {
+                    delete_withheld_records(&*shared.store, partition)?;
+                }
+                save_metadata(&*shared.store, &REBUILD_MARKER_KEY, None)
+            })
             .await?;
         self.shared.is_rebuilding.store(false, Ordering::Release);
         Ok(())

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use sojourn_model::session::Session;
 use sojourn_model::session::retention::is_older_than_retention;
 
+use super::withheld::withhold;
 use crate::engine::disk::corrupt_record_error;
 use crate::engine::error::EngineError;
 use crate::engine::log::{LogEntry, read_block};
@@ -11,6 +12,7 @@ use crate::engine::partition::{CacheLookup, LoadedRecord, PartitionState};
 use crate::engine::remote::merge::{MergeOutcome, PendingRecordChange};
 use crate::engine::shared::{EngineShared, SharedPartitionState};
 use crate::store::StoreError;
+use crate::store::keys::RecordKey;
 
 impl EngineShared {
     /// Replays the log blocks whose numbers are in `blocks`, which restores the writes that were logged after
@@ -23,17 +25,30 @@ impl EngineShared {
         for number in blocks {
             let Some(block) = read_block(&*self.store, number)? else { continue };
             // A rebuild replays the whole log. Peers may have collected the tombstones that followed such old entries.
-            if has_lost_records
-                && is_older_than_retention(block.highest_timestamp >> 16, self.env.clock.wall_ms())
-            {
-                continue;
-            }
-            for entry in block.entries() {
-                let (_, cell) = self.partition_cell_for_key(&entry.record_key)?;
-                self.replay_entry(cell, &entry.to_entry(), number)?;
+            let is_too_old = has_lost_records
+                && is_older_than_retention(block.highest_timestamp >> 16, self.env.clock.wall_ms());
+            for entry in block.entries().map(|entry| entry.to_entry()) {
+                let (partition, cell) = self.partition_cell_for_key(&entry.key)?;
+                if is_too_old {
+                    let key = RecordKey { partition, key: entry.key };
+                    self.store.apply(withhold(
+                        &*self.store,
+                        key,
+                        self.decode_logged_write(&entry, number)?,
+                    )?)?;
+                } else {
+                    self.replay_entry(cell, &entry, number)?;
+                }
             }
         }
         Ok(())
+    }
+
+    fn decode_logged_write(&self, entry: &LogEntry, block: u64) -> Result<Session, StoreError> {
+        Session::decode(&entry.fragment, &self.decode_limits).map_err(|error| StoreError::Corrupt {
+            place: format!("log block {block}"),
+            detail: error.to_string(),
+        })
     }
 
     fn replay_entry(
@@ -57,9 +72,7 @@ impl EngineShared {
             }
             state.received_dots.add(entry.dot());
             state.retain_block_until_checkpoint(block);
-            let fragment = Session::decode(&entry.fragment, &self.decode_limits).map_err(|error| {
-                StoreError::Corrupt { place: format!("log block {block}"), detail: error.to_string() }
-            })?;
+            let fragment = self.decode_logged_write(entry, block)?;
             if sojourn_model::injected_bug!(ReplayDropsRevocations) && fragment.body().is_none() {
                 return Ok(());
             }

@@ -11,6 +11,7 @@ mod idle;
 mod local;
 mod log_feed;
 mod memory;
+mod rebuild;
 mod redating;
 mod redis_keys;
 mod release;

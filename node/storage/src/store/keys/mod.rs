@@ -8,6 +8,7 @@
 //! | Deltas | same as Records | version, session fragment |
 //! | Partitions | [`PartitionKey`]: partition (2 bytes) | version, partition metadata |
 //! | Partitions | `ff ff 01`, key (16 bytes) | the record of a Redis key that waits to be carried over |
+//! | Deltas | `ff`, [`RecordKey`] | an old record that a rebuild withholds |
 //! | Raft | [`RaftKey`]: kind (1 byte), log index if any (8 bytes) | version, openraft type |
 //!
 //! Numbers are big-endian, so that their byte order matches their numeric order. Every value starts with a
