@@ -12,16 +12,19 @@ use std::time::Duration;
 const LATE_CONNECTIONS_MIN: usize = 4;
 /// During overload, a command is late after this fraction of the timeout. It may have spent as long in the socket.
 const SHEDDING_TIMEOUT_DIVISOR: u32 = 4;
+/// A read of this size may have emptied a full TCP window, behind which the sender has more.
+const FULL_WINDOW_BYTES_MIN: usize = 32 << 10;
 const READ_AHEAD_BYTES_MAX: usize = 2 << 20;
 
 /// Tracks how long the commands in one connection's receive buffer have waited.
 #[derive(Default)]
 pub(super) struct Backlog {
     received_at: Duration,
-    /// Since when every read has filled the buffer.
+    /// Since when every read has filled the buffer or emptied a full window.
     full_since: Option<Duration>,
     last_read_bytes: usize,
     shedding_since: Option<Duration>,
+    last_shed_at: Option<Duration>,
 }
 
 impl Backlog {
@@ -44,7 +47,8 @@ impl Backlog {
         if self.shedding_since.is_none() {
             self.received_at = now;
         }
-        self.full_since = is_buffer_full.then(|| self.full_since.unwrap_or(now));
+        let may_have_more = is_buffer_full || bytes >= FULL_WINDOW_BYTES_MIN;
+        self.full_since = may_have_more.then(|| self.full_since.unwrap_or(now));
         self.last_read_bytes = bytes;
     }
 
@@ -57,6 +61,11 @@ impl Backlog {
 
     pub(super) fn on_shed(&mut self, now: Duration) {
         self.shedding_since.get_or_insert(now);
+        self.last_shed_at = Some(now);
+    }
+
+    pub(super) fn has_shed_recently(&self, now: Duration, timeout: Duration) -> bool {
+        self.last_shed_at.is_some_and(|at| now < at + timeout * 2)
     }
 }
 
@@ -136,6 +145,7 @@ mod tests {
         backlog.on_read(100, true, Duration::ZERO, TIMEOUT);
         assert_eq!([10, 2, 1].map(|part| backlog.read_ahead_bytes(TIMEOUT / part, TIMEOUT)), [0, 200, 100]);
         backlog.on_shed(TIMEOUT);
+        backlog.on_read(FULL_WINDOW_BYTES_MIN, false, TIMEOUT, TIMEOUT);
         for (is_full, wait) in [(true, Some(TIMEOUT)), (false, Some(TIMEOUT)), (true, None)] {
             backlog.on_read(100, is_full, TIMEOUT, TIMEOUT);
             assert_eq!(backlog.long_wait(TIMEOUT, TIMEOUT), wait);

@@ -271,8 +271,6 @@ impl KeyCommand {
         if self.is_logout { Method::logout(name, role) } else { Method::new(name, role) }
     }
 
-    /// Returns the access control role that a client needs in order to run the command: `app` if the command
-    /// may write, and otherwise `read`.
     /// Returns the access for a single-key command. One that keeps or compares the deadline must not miss a lazy refresh.
     #[inline]
     pub(crate) fn access_for(&self, command: Command, args: Args<'_>) -> RedisKeyAccessMode {
@@ -284,6 +282,8 @@ impl KeyCommand {
         RedisKeyAccessMode { needs_locks: self.access.needs_locks || reads_deadline, ..self.access }
     }
 
+    /// Returns the access control role that a client needs in order to run the command: `app` if the command
+    /// may write, and otherwise `read`.
     pub(crate) fn required_role(&self) -> Role {
         if self.access.may_write { Role::App } else { Role::Read }
     }

@@ -16,6 +16,8 @@ const QUEUED_REPLY_SEGMENTS_MAX: usize = 512;
 /// The lower limit on reply segments that applies while the node is saturated. More concurrency would only make
 /// the commands of every client time out, so further commands wait in the socket instead.
 const QUEUED_REPLY_SEGMENTS_MAX_WHILE_BUSY: usize = 16;
+/// The limit while late commands are rejected. A command that has started can no longer be rejected.
+const QUEUED_REPLY_SEGMENTS_MAX_WHILE_OVERLOADED: usize = 8;
 /// The maximum total size of a connection's queued replies and of the arguments of its in-flight commands, in
 /// bytes. No new command starts while the connection is at this limit.
 const QUEUED_REPLY_BYTES_MAX: usize = 4 << 20;
@@ -89,17 +91,19 @@ pub(super) struct ReplyPipeline {
     /// `unacknowledged_writes` are acknowledged.
     pub(super) staged_replies: Vec<u8>,
     pub(super) unacknowledged_writes: UnacknowledgedWrites,
+    pub(super) is_overloaded: bool,
 }
 
 impl ReplyPipeline {
     /// Returns whether the pipeline is below its size limits, so that the connection may start another
     /// command. Otherwise, the connection must first send some replies.
     pub(super) fn has_capacity(&self, service: &RedisKeyService) -> bool {
-        let is_held_back =
-            self.queued_segments.len() >= QUEUED_REPLY_SEGMENTS_MAX_WHILE_BUSY && service.is_saturated();
+        let count = self.queued_segments.len();
+        let is_held_back = count >= QUEUED_REPLY_SEGMENTS_MAX_WHILE_OVERLOADED && self.is_overloaded
+            || count >= QUEUED_REPLY_SEGMENTS_MAX_WHILE_BUSY && service.is_saturated();
         !is_held_back
             && self.ready_replies.len() + self.staged_replies.len() < REPLY_FLUSH_THRESHOLD_BYTES
-            && self.queued_segments.len() < QUEUED_REPLY_SEGMENTS_MAX
+            && count < QUEUED_REPLY_SEGMENTS_MAX
             && self.queued_reply_bytes < QUEUED_REPLY_BYTES_MAX
     }
 

@@ -18,6 +18,7 @@ impl Connection {
         let service = &server.key_service;
         let timeout = service.settings().queue_timeout;
         let now = server.env.clock.monotonic();
+        self.pipeline.is_overloaded = backlog.has_shed_recently(now, timeout);
         let Some(wait) = backlog.long_wait(now, timeout) else { return false };
         if !self.may_batch_commands()
             || !server.overload_detector.lock().should_shed(self.id, wait, now, timeout)
@@ -26,7 +27,8 @@ impl Connection {
         }
         backlog.on_shed(now);
         let failure = Failure::new(Reason::Overloaded, "the node is overloaded; nothing was changed");
-        let reply = Reply::from(failure.clone());
+        let mut reply = Vec::new();
+        Reply::from(failure.clone()).encode(self.protocol_version, &mut reply);
         let mut tally = service.counters().redis().start_command_count_batch();
         let mut count = 0;
         for raw_command in reader.commands() {
@@ -35,7 +37,7 @@ impl Connection {
             if requests_delete(command, &args, || server.env.clock.wall_ms()) {
                 break;
             }
-            reply.encode(self.protocol_version, &mut self.pipeline.staged_replies);
+            self.pipeline.staged_replies.extend_from_slice(&reply);
             tally.record_call(command.table_index, true);
             service.record_rejection(key_command.access.may_write, &failure);
             count += 1;
