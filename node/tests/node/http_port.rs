@@ -119,3 +119,31 @@ async fn tokens_have_the_configured_issuer_and_only_the_listed_attributes() {
     }
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_do_not_outlast_a_tightened_policy() {
+    let cluster = TestCluster::new(&[("eu", "eu-1")]);
+    let address = free_address();
+    let config = http_port_config(cluster.dir(), &address)
+        + "[[http.gateway]]\nname = 'shop'\nnamespace = 'shop'\ncookie = 'id'\naudience = 'api'\n";
+    let node = cluster.start(0, &config).await;
+    let mut http = HttpConnection::open_when_ready(&address).await;
+    let changes = json!({ "setAuth": { "principal": "ada", "level": 1 } });
+    let id = http.call_shop(CREATE, json!({ "changes": changes })).await["sessionId"].take();
+    let cookie = format!("id={}", id.as_str().unwrap());
+    let tightened = json!({ "absoluteTimeoutMs": 20_000, "idleTimeoutMs": 20_000, "tightenAtOnce": true });
+    for (policy, is_short) in [(json!({}), false), (tightened, true)] {
+        http.call_shop("directory.v1.DirectoryService/SetPolicy", json!({ "policy": policy })).await;
+        let minted =
+            http.call_shop("token.v1.TokenService/Mint", json!({ "sessionId": id, "audience": "api" })).await;
+        let admitted = http.check_cookie(&api_key("shop"), "shop", &cookie).await.unwrap();
+        for token in
+            [minted["accessToken"].as_str().unwrap(), admitted.headers()["authorization"].to_str().unwrap()]
+        {
+            let claims = decode_json(token.split('.').nth(1).unwrap());
+            let lifetime_s = claims["exp"].as_u64().unwrap() - claims["iat"].as_u64().unwrap();
+            assert_eq!(lifetime_s < 30, is_short, "{lifetime_s}");
+        }
+    }
+    node.stop().await;
+}
