@@ -25,11 +25,19 @@ async fn old_records_are_dropped_only_if_a_peer_supplied_their_partition() {
         }
         let records = engine.scan(Partition(0), None, 9).await.unwrap();
         assert_eq!(records.len(), 2);
+        let all_writes = engine.read(key(1)).await.unwrap().unwrap().vector;
         advance_clock(&node, RETENTION_AFTER_LAST_USE_MS + 60_000);
         for _ in 0..2 {
             save_metadata(&*engine.shared.store, &REBUILD_MARKER_KEY, Some(Vec::new())).unwrap();
             engine = node.crash_and_reopen(engine);
             assert_eq!(engine.scan(Partition(0), None, 9).await.unwrap(), []);
+        }
+        if uncopied.is_empty() {
+            // The peer has received both records, and has since collected their tombstones.
+            engine
+                .merge_peer_records(Partition(0), Vec::new(), partition_coverage(all_writes))
+                .await
+                .unwrap();
         }
         engine.finish_rebuild(uncopied).await.unwrap();
         let expected = if uncopied.is_empty() { Vec::new() } else { records };
