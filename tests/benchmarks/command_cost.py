@@ -6,14 +6,13 @@ Needs Valkey 9, `ss`, and `perf` with access to tracepoints.
 """
 
 import re
-import subprocess
 import sys
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.benchmarks.usage import counter, cpu_us, wait_until_idle
+from tests.benchmarks.usage import count_perf_events, counter, cpu_us, wait_until_idle
 from tests.benchmarks.valkey import EXPIRE, GET, SET, run_load, start_primary_and_replicas, write_each_key
 from tests.support.cluster import Cluster
 from tests.support.node import Node
@@ -68,15 +67,8 @@ def count_events(deployment: Deployment, load: Load) -> list[float]:
     """This is a separate run, because counting takes CPU time."""
     load = load._replace(requests=load.requests // 5)
     packets = peer_packet_count(deployment)
-    options = ["-x,", "-e", "raw_syscalls:sys_enter,context-switches", "-p", ",".join(map(str, deployment.pids))]
-    # The shell prints a line once perf is counting, and ends the count when its input closes.
-    command = ["perf", "stat", *options, "sh", "-c", "echo; cat"]
-    pipe = subprocess.PIPE
-    with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as perf:
-        if not (perf.stdout and perf.stdout.readline()):
-            sys.exit(perf.communicate()[1])
+    with count_perf_events(deployment.pids, "raw_syscalls:sys_enter,context-switches") as counts:
         send(deployment, load)
-        counts = [int(line.split(",")[0]) for line in perf.communicate()[1].splitlines()]
     return [count / load.requests for count in (peer_packet_count(deployment) - packets, *counts)]
 
 

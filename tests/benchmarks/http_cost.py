@@ -48,13 +48,19 @@ def write_script(cluster: Cluster, session_ids: list[str], case: str) -> Path:
     return script
 
 
+def send_requests(cluster: Cluster, script: Path, case: str) -> int:
+    """Returns the number of requests."""
+    report = run("wrk", "-t1", "-c48", "-d3s", "-s", script, cluster.url("eu"))
+    assert ("Non-2xx" in report) == (case == "404"), report
+    return int(re.findall(r"(\d+) requests in", report)[0])
+
+
 def measure(cluster: Cluster, session_ids: list[str], case: str) -> float:
     script = write_script(cluster, session_ids, case)
     pids = [cluster.nodes[0].process.pid]
     before = cpu_us(pids)
-    report = run("wrk", "-t1", "-c48", "-d3s", "-s", script, cluster.url("eu"))
-    assert ("Non-2xx" in report) == (case == "404"), report
-    return (cpu_us(pids) - before) / int(re.findall(r"(\d+) requests in", report)[0])
+    count = send_requests(cluster, script, case)
+    return (cpu_us(pids) - before) / count
 
 
 def create_session(cluster: Cluster, user: int) -> str:

@@ -71,7 +71,9 @@ def measure(node: Node, count: int, sessions: Sessions) -> None:
         report("Database, bytes per session", database_bytes(node) / count)
         report("Restart after a kill, s", time_start(node, node.binaries))
         check_sessions(node, count, sessions)
-    node.stop()
+    # Format 8 needs longer than `Node.stop` waits.
+    node.process.terminate()
+    node.process.wait()
     report("Restart after a stop, s", time_start(node, node.binaries))
     measure_uncached_reads(node, count)
 

@@ -1,9 +1,12 @@
-"""What server processes have used so far, according to /proc."""
+"""What server processes have used so far, according to /proc and `perf`."""
 
 import os
 import re
+import subprocess
+import sys
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from tests.support.node import Node
@@ -30,3 +33,17 @@ def wait_until_idle(nodes: Iterable[Node], pids: Iterable[int]) -> None:
         time.sleep(1)
         if is_checkpointed and cpu_us(pids) - before <= IDLE_CPU_US_PER_S:
             return
+
+
+@contextmanager
+def count_perf_events(pids: Iterable[int], events: str) -> Iterator[list[int]]:
+    """Yields a list that receives the counts when the block ends."""
+    counts: list[int] = []
+    # The shell prints a line once perf is counting, and ends the count when its input closes.
+    command = ["perf", "stat", "-x,", "-e", events, "-p", ",".join(map(str, pids)), "sh", "-c", "echo; cat"]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as perf:
+        if not (perf.stdout and perf.stdout.readline()):
+            sys.exit(perf.communicate()[1])
+        yield counts
+        counts += [int(line.split(",")[0]) for line in perf.communicate()[1].splitlines()]
