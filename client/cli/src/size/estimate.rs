@@ -16,9 +16,9 @@ const CPU_UTILIZATION_MAX: f64 = 0.6;
 /// the machine's remaining memory to the session cache.
 const NON_SESSION_MEMORY_BYTES: u64 = 256 << 20;
 
-/// The number of copies of the data that must fit on disk. Outdated entries remain until a compaction, and a repair or a
-/// migration writes a new copy before it frees the old one.
-const DATA_COPIES_ON_DISK: u64 = 2;
+/// The number of copies of the data that must fit on disk. Outdated entries double it before a compaction starts, and a
+/// repair or a migration writes a new database before it frees the old one.
+const DATA_COPIES_ON_DISK: u64 = 4;
 
 /// The default size of the replication log on disk.
 const REPLICATION_LOG_DISK_BYTES: u64 = 256 << 20;
@@ -136,8 +136,8 @@ mod tests {
     #[test]
     fn node_count_is_set_by_replicas_memory_or_cpu() {
         let small = estimate_smallest_cluster(&three_region_workload(100_000, 1_000, 100), &MACHINE).unwrap();
-        assert_eq!((small.nodes_per_region, small.cache_bytes_per_node), (3, 100_000 * 906));
-        assert_eq!(small.wan_bytes_per_s, 100 * 126 * 2);
+        assert_eq!((small.nodes_per_region, small.cache_bytes_per_node), (3, 100_000 * 924));
+        assert_eq!(small.wan_bytes_per_s, 100 * 123 * 2);
         let by_memory =
             estimate_smallest_cluster(&three_region_workload(100_000_000, 1_000, 100), &MACHINE).unwrap();
         assert!(
@@ -177,7 +177,7 @@ mod tests {
         let with = estimate(1_000_000).unwrap();
         assert_eq!(with.cache_bytes_per_node, without.cache_bytes_per_node);
         assert_eq!(with.tombstone_memory_bytes_per_node, 49_000_000);
-        assert_eq!(with.disk_bytes_per_node - without.disk_bytes_per_node, 316_000_000);
+        assert_eq!(with.disk_bytes_per_node - without.disk_bytes_per_node, 632_000_000);
         assert_eq!(estimate(1_000_000_000).unwrap().nodes_per_region, 9);
         assert_eq!(estimate(u64::MAX), None);
     }

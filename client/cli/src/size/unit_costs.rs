@@ -24,10 +24,10 @@ pub(super) const REDIS_COSTS: RequestCosts =
 
 /// The cache memory that one logged-in session uses in addition to its attribute names and values, in bytes.
 /// It includes the per-user record that lists the login.
-pub(super) const SESSION_MEMORY_OVERHEAD_BYTES: u64 = 394;
+pub(super) const SESSION_MEMORY_OVERHEAD_BYTES: u64 = 412;
 
 /// The disk space used by a session, excluding attribute names and values.
-pub(super) const SESSION_DISK_OVERHEAD_BYTES: u64 = 809;
+pub(super) const SESSION_DISK_OVERHEAD_BYTES: u64 = 286;
 
 /// A tombstone is not cached, but the indexes of the data on disk grow with it.
 pub(super) const TOMBSTONE_MEMORY_BYTES: u64 = 49;
@@ -35,7 +35,7 @@ pub(super) const TOMBSTONE_DISK_BYTES: u64 = 158;
 
 /// The bytes sent to each other region to replicate one write, excluding the changed data. It assumes that
 /// writes are not batched.
-pub(super) const WAN_OVERHEAD_BYTES_PER_WRITE: u64 = 106;
+pub(super) const WAN_OVERHEAD_BYTES_PER_WRITE: u64 = 103;
 
 #[cfg(test)]
 mod tests {
