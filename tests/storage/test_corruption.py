@@ -1,7 +1,9 @@
 """Corrupts the files of one node, which must recover without an operator and never return wrong data."""
 
+import itertools
 import json
 import random
+import re
 import shutil
 
 import pytest
@@ -28,6 +30,10 @@ FILES = [
     "segments/db",
 ]
 FLIPS_PER_FILE = 8
+SESSIONS_PER_SEGMENT_MAX = 27
+KEY_LIST_MAGIC = b"SjSegmt9"
+OFFSET_IN_KEY_LIST = 60
+OFFSET_IN_VALUES = 10_000
 
 
 def start_with_sessions(stack, binaries, directory, **regions):
@@ -45,6 +51,17 @@ def flip_bit(path, rng):
         at = rng.randrange(len(content))
         file.seek(at)
         file.write(bytes([content[at] ^ 1 << rng.randrange(8)]))
+
+
+def corrupt_full_segments(node, offsets):
+    """Flips one bit per offset, each in another segment. The summaries stay intact, so no rebuild is needed."""
+    path = node.directory / "data/segments/db"
+    content = bytearray(path.read_bytes())
+    starts = [match.start() for match in re.finditer(re.escape(KEY_LIST_MAGIC), content)]
+    full = [start for start, end in itertools.pairwise(starts) if end - start > 14_000]
+    for start, offset in zip(random.Random(1).sample(full, len(offsets)), offsets, strict=True):
+        content[start + offset] ^= 1
+    path.write_bytes(content)
 
 
 def wait_for_rebuild_to_block(node):
@@ -175,9 +192,7 @@ def test_records_whose_only_copy_is_corrupt_are_discarded_and_counted(stack, bin
     sessions.write(node, SESSIONS)
     node.stop()
     shutil.rmtree(node.directory / "data/log")
-    rng = random.Random(1)
-    for _ in range(20):
-        flip_bit(node.directory / "data/segments/db", rng)
+    corrupt_full_segments(node, [OFFSET_IN_VALUES] * 20 + [OFFSET_IN_KEY_LIST] * 3)
     for values in sessions.possible_values.values():
         values.append(None)
     for each in cluster.nodes:
@@ -187,8 +202,8 @@ def test_records_whose_only_copy_is_corrupt_are_discarded_and_counted(stack, bin
         sessions.wait_until_served(each)
     with node.connect() as client:
         lost_count = len(SESSIONS) - client("DBSIZE")
-    assert 0 < lost_count <= 20
-    assert sum(each.metric("sojourn_unrecoverable_records_total") for each in cluster.nodes) >= lost_count
+    assert 0 < lost_count <= 20 + 3 * SESSIONS_PER_SEGMENT_MAX
+    wait_until("the losses are counted", lambda: node.metric("sojourn_unrecoverable_records_total") >= lost_count)
 
 
 def test_logout_of_a_corrupt_record_needs_no_other_replica(stack, binaries, tmp_path):
@@ -196,9 +211,7 @@ def test_logout_of_a_corrupt_record_needs_no_other_replica(stack, binaries, tmp_
     node, other = cluster.nodes
     other.stop()
     node.stop()
-    rng = random.Random(1)
-    for _ in range(60):
-        flip_bit(node.directory / "data/segments/db", rng)
+    corrupt_full_segments(node, [OFFSET_IN_VALUES] * 40)
     node.restart()
     with node.connect() as client:
         live_keys = (key for key, values in sessions.possible_values.items() if None not in values)

@@ -114,11 +114,13 @@ impl ReplicationContext {
         let mut replicas = replicas_nearest_first(&self.membership(), self.local_origin.replica, partition);
         let replica_count = replicas.iter().filter(|replica| **replica != self.local_origin.replica).count();
         replicas.retain(|replica| connected.contains(replica));
+        let unsupplied_count = &Mutex::new(missing.len());
         let common_writes = &Mutex::new(None::<VersionVector>);
         let fetch_from = |replica, keys: Vec<Key>| async move {
             let fetched = self.fetch_from_replica(replica, &keys, FetchScope::State).await;
             for record in fetched.iter().flat_map(|(_, records)| records) {
                 common_writes.lock().get_or_insert_with(|| record.vector.clone()).glb(&record.vector);
+                *unsupplied_count.lock() -= usize::from(record.state.is_some());
             }
             fetched
                 .inspect_err(
@@ -131,9 +133,18 @@ impl ReplicationContext {
                 .await;
         let common_writes = common_writes.lock().take().filter(|_| responded.len() == replica_count);
         if let Some(vector) = common_writes {
-            let count =
-                discard_unrecoverable_records(&*self.local_replica, partition, &mut missing, &vector).await;
-            self.unrecoverable_record_count.fetch_add(count, Ordering::Relaxed);
+            discard_unrecoverable_records(&*self.local_replica, &mut missing, &vector).await;
+        }
+        // This includes records that a peer seems to have deleted. If the partition's version vector was lost too, a
+        // peer that never had the record looks the same.
+        let count = *unsupplied_count.lock() - missing.len();
+        if count > 0 {
+            self.unrecoverable_record_count.fetch_add(count as u64, Ordering::Relaxed);
+            sojourn_base::error!(
+                partition = partition.0,
+                count,
+                "discarded corrupt records that no replica supplied"
+            );
         }
         (missing, responded)
     }

@@ -56,24 +56,18 @@ pub async fn repair_lost_or_incomplete_records<
     (missing, responded)
 }
 
-/// Gives up the lost records that no replica has although all have caught up, and returns their number. Their only
+/// Gives up the lost records that no replica has although all have caught up, and removes them from `missing`. Their only
 /// copy was destroyed, and waiting for them would block their keys and users permanently.
 pub(crate) async fn discard_unrecoverable_records(
     engine: &dyn Replica,
-    partition: Partition,
     missing: &mut Vec<Key>,
     common_writes: &VersionVector,
-) -> u64 {
-    let mut count = 0;
+) {
     for key in std::mem::take(missing) {
-        if cancel_record_repair_if_peer_deleted(engine, key, common_writes).await {
-            count += 1;
-            sojourn_base::error!(partition = partition.0, "discarded a corrupt record that no replica has");
-        } else {
+        if !cancel_record_repair_if_peer_deleted(engine, key, common_writes).await {
             missing.push(key);
         }
     }
-    count
 }
 
 async fn cancel_record_repair_if_peer_deleted(
