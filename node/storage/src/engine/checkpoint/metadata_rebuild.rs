@@ -42,7 +42,7 @@ pub(super) fn rebuild_partition_metadata(
                 state.and_then(|state| Session::decode(&state.into(), &DecodeLimits::default()).ok());
             after = Some(key);
             if let Some(session) = session.as_mut().filter(|session| is_too_old(session)) {
-                merge_stored_value(store, Tree::Deltas, &store_key, session)?;
+                merge_stored_value(store, &store_key, session)?;
             }
             if let Some(session) = session.take_if(|session| is_too_old(session)) {
                 let mut batch = withhold(store, RecordKey { partition, key }, session)?;

@@ -19,14 +19,13 @@ fn store_key(record_key: &[u8]) -> Vec<u8> {
     [&STORE_KEY_PREFIX, record_key].concat()
 }
 
-/// Merges the value at `key` into `session`, unless it is missing or corrupt.
+/// Merges the value at `key` of [`Tree::Deltas`] into `session`, unless it is missing or corrupt.
 pub(super) fn merge_stored_value(
     store: &dyn Store,
-    tree: Tree,
     key: &[u8],
     session: &mut Session,
 ) -> Result<(), StoreError> {
-    let value = match store.get(tree, key) {
+    let value = match store.get(Tree::Deltas, key) {
         Err(StoreError::Corrupt { .. }) => None,
         value => value?,
     };
@@ -39,7 +38,7 @@ pub(super) fn merge_stored_value(
 /// Returns the change that adds a record or a logged write to the withheld copy.
 pub(super) fn withhold(store: &dyn Store, key: RecordKey, mut session: Session) -> Result<Batch, StoreError> {
     let key = store_key(&key.encode());
-    merge_stored_value(store, Tree::Deltas, &key, &mut session)?;
+    merge_stored_value(store, &key, &mut session)?;
     let mut batch = Batch::default();
     batch.put(Tree::Deltas, key, session.encode());
     Ok(batch)
