@@ -16,6 +16,7 @@ mod deadline;
 mod denial;
 mod driver;
 mod endings;
+mod format;
 mod forwarding;
 mod inspect;
 mod keys;
@@ -49,7 +50,7 @@ use sojourn_config::ApiConfig;
 use sojourn_membership::MembershipWatch;
 use sojourn_model::session::{DecodeLimits, Key, Partition, ReplicaId, SessionIdSecretHash, SessionLimits};
 use sojourn_replication::RemoteSessionLookupService;
-use sojourn_storage::engine::Engine;
+use sojourn_storage::engine::{Engine, FormatSwitch};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -150,6 +151,7 @@ pub struct RequestCoordinator {
     pub partition_count: u32,
     principals_and_policies: PrincipalAndPolicyReader,
     pub(crate) shutdown_token: CancellationToken,
+    pub(crate) format_10: FormatSwitch,
 }
 
 /// The session that a request addresses, and the ID that the client presented for it.
@@ -192,6 +194,7 @@ impl RequestCoordinator {
             readiness: parts.readiness,
             partition_count,
             shutdown_token: parts.closing,
+            format_10: FormatSwitch::default(),
         }
     }
 

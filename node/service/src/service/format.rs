@@ -1,4 +1,4 @@
-//! Switches the cluster to data format 8 once every member supports it.
+//! Switches the cluster to each new data format once every member supports it.
 //!
 //! A flag record makes the switch permanent, after which older nodes are rejected. It is written only when the
 //! format is first used or has been supported for a while, so that a new cluster can form from both releases.
@@ -8,44 +8,79 @@ use std::time::Duration;
 
 use sojourn_model::session::Key;
 use sojourn_replication::Replication;
+use sojourn_storage::engine::FormatSwitch;
 
 use crate::coordinator::RequestCoordinator;
 
 /// The namespace of the flag records for data formats.
 pub(super) const DATA_FORMAT_MARKER_NAMESPACE: &str = "sojourn";
-const FORMAT: u32 = 8;
+
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const UNUSED_SWITCH_DELAY: Duration = Duration::from_secs(30);
+
+/// A data format that changes what nodes exchange.
+struct Upgrade {
+    format: u32,
+    flag_name: &'static str,
+    /// How long all members must have supported the format before the cluster switches without having used it.
+    unused_delay: Duration,
+    switch: fn(&RequestCoordinator) -> &FormatSwitch,
+}
+
+static UPGRADES: [Upgrade; 2] = [
+    Upgrade {
+        format: 8,
+        flag_name: "user_generations",
+        unused_delay: Duration::from_secs(30),
+        switch: |it| it.engine.format_switch(),
+    },
+    Upgrade {
+        format: 10,
+        flag_name: "format_10",
+        unused_delay: Duration::from_secs(300),
+        switch: |it| &it.format_10,
+    },
+];
 
 impl super::SessionRequestService {
-    /// Returns whether `key` is the flag record, which every cluster writes for itself and which is no user's data.
+    /// Returns whether `key` is a flag record, which every cluster writes for itself and which is no user's data.
     #[doc(hidden)]
     #[must_use]
     pub fn is_format_flag(&self, key: Key) -> bool {
-        key == self.format_flag_key
+        self.format_flag_keys.contains(&key)
     }
 }
 
-/// Starts the switch, and returns the key of the flag record.
-pub(super) fn spawn_upgrade(
+/// Starts the switches, and returns the keys of their flag records.
+pub(super) fn spawn_upgrades(
     coordinator: &Arc<RequestCoordinator>,
-    replication: Arc<Replication>,
+    replication: &Arc<Replication>,
     key_secret: &[u8; 32],
-) -> Key {
-    coordinator.engine.format_switch().set_supported(replication.peers_support_data_format(FORMAT));
-    let flag_key = Key::derive_for_cluster_wide_record(key_secret, "feature", &["user_generations"]);
-    coordinator.spawn_until_shutdown("format.upgrade", upgrade(coordinator.clone(), replication, flag_key));
-    flag_key
+) -> [Key; 2] {
+    UPGRADES.each_ref().map(|upgrade| {
+        (upgrade.switch)(coordinator).set_supported(replication.peers_support_data_format(upgrade.format));
+        let flag_key = Key::derive_for_cluster_wide_record(key_secret, "feature", &[upgrade.flag_name]);
+        coordinator.spawn_until_shutdown(
+            "format.upgrade",
+            run(upgrade, coordinator.clone(), replication.clone(), flag_key),
+        );
+        flag_key
+    })
 }
 
-async fn upgrade(coordinator: Arc<RequestCoordinator>, replication: Arc<Replication>, flag_key: Key) {
-    let switch = coordinator.engine.format_switch();
+async fn run(
+    upgrade: &Upgrade,
+    coordinator: Arc<RequestCoordinator>,
+    replication: Arc<Replication>,
+    flag_key: Key,
+) {
+    let format = upgrade.format;
+    let switch = (upgrade.switch)(&coordinator);
     let mut supported_for = Duration::ZERO;
     while !matches!(coordinator.engine.read(flag_key).await, Ok(Some(_))) {
-        let is_supported = replication.peers_support_data_format(FORMAT);
+        let is_supported = replication.peers_support_data_format(format);
         switch.set_supported(is_supported);
         supported_for = if is_supported { supported_for + POLL_INTERVAL } else { Duration::ZERO };
-        if switch.was_used() || supported_for >= UNUSED_SWITCH_DELAY {
+        if switch.was_used() || supported_for >= upgrade.unused_delay {
             let set_flag = |deadline| {
                 coordinator.set_cluster_wide_flag(flag_key, DATA_FORMAT_MARKER_NAMESPACE, deadline)
             };
@@ -55,6 +90,6 @@ async fn upgrade(coordinator: Arc<RequestCoordinator>, replication: Arc<Replicat
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     switch.set_supported(true);
-    replication.require_data_format(FORMAT);
-    sojourn_base::info!("the cluster uses data format {FORMAT}");
+    replication.require_data_format(format);
+    sojourn_base::info!("the cluster uses data format {format}");
 }

@@ -64,7 +64,7 @@ pub struct SessionRequestService {
     id_cipher: SessionIdCipher,
     redis_key_service: Arc<RedisKeyService>,
     retry_detector: Arc<RetryDetector>,
-    format_flag_key: Key,
+    format_flag_keys: [Key; 2],
 }
 
 impl SessionRequestService {
@@ -77,7 +77,7 @@ impl SessionRequestService {
         key_secret: &[u8; 32],
         id_keys: &SessionIdKeys,
     ) -> Self {
-        let format_flag_key = format::spawn_upgrade(&coordinator, replication.clone(), key_secret);
+        let format_flag_keys = format::spawn_upgrades(&coordinator, &replication, key_secret);
         coordinator.spawn_tombstone_tasks();
         let session_id_hash_secrets = IdHashSecrets::new(id_keys.session_id_hash_secrets());
         let id_cipher = SessionIdCipher::new(key_secret, coordinator.env.rng.clone());
@@ -97,7 +97,7 @@ impl SessionRequestService {
             id_cipher,
             redis_key_service,
             retry_detector,
-            format_flag_key,
+            format_flag_keys,
         }
     }
 

@@ -65,6 +65,8 @@ pub use sojourn_model::command::{
 };
 pub use sojourn_model::step::{SessionCommandError, StepContext, StepOutput, step};
 pub use stats::EngineStats;
+#[doc(hidden)]
+pub use write::format::FormatSwitch;
 pub use write::{CommittedWrite, Durability, ExecuteOptions, LoggedWrite};
 
 #[doc(hidden)]

@@ -42,6 +42,10 @@ impl Default for RedisKeyLimits {
     }
 }
 
+/// A node's `value_bytes_max` applies to Redis keys only if it is below this. Many configurations spell out 64 KiB, which
+/// was the default.
+const LOWERED_VALUE_LIMIT_BYTES: usize = 64 << 10;
+
 impl RedisKeyLimits {
     pub(super) fn from_policy(policy: &RedisKeyPolicy) -> Self {
         let defaults = SessionLimits::default();
@@ -56,7 +60,7 @@ impl RedisKeyLimits {
         Self {
             value_bytes_max: size_limit(
                 limits.value_bytes_max,
-                defaults.value_bytes_max,
+                LOWERED_VALUE_LIMIT_BYTES,
                 settings.value_bytes_max,
                 KEY_CONTENT_BYTES_MAX,
             ),

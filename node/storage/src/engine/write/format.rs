@@ -7,7 +7,8 @@ use sojourn_model::step::WriteFormat;
 
 use crate::engine::Engine;
 
-/// Whether writes may use data format 8, and whether any has.
+/// Unstable. Whether writes may use a new data format, and whether any has.
+#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct FormatSwitch {
     is_held_back: AtomicBool,
@@ -15,33 +16,38 @@ pub struct FormatSwitch {
 }
 
 impl FormatSwitch {
-    /// Sets whether every node of the cluster supports format 8.
+    /// Sets whether every node of the cluster supports the format.
     pub fn set_supported(&self, is_supported: bool) {
         self.is_held_back.store(!is_supported, SeqCst);
     }
 
-    /// Returns whether no node of release 08c6f67b is left.
+    /// Returns whether no node that lacks the format is left.
     pub fn is_supported(&self) -> bool {
         !self.is_held_back.load(SeqCst) || self.was_used()
     }
 
-    /// Returns the format for a write that depends on it. Once that is format 8, it stays so.
-    pub fn select(&self) -> WriteFormat {
-        if !self.is_supported() {
-            return WriteFormat::V7;
+    /// Returns whether a write may use the format. Once one has, that stays so.
+    pub fn try_use(&self) -> bool {
+        let is_supported = self.is_supported();
+        if is_supported {
+            self.was_used.store(true, SeqCst);
         }
-        self.was_used.store(true, SeqCst);
-        WriteFormat::V8
+        is_supported
     }
 
-    /// Returns whether a write has selected format 8 since this node started.
+    /// Like [`Self::try_use`], for the engine's switch to format 8.
+    pub fn select(&self) -> WriteFormat {
+        if self.try_use() { WriteFormat::V8 } else { WriteFormat::V7 }
+    }
+
+    /// Returns whether a write has selected the format since this node started.
     pub fn was_used(&self) -> bool {
         self.was_used.load(SeqCst)
     }
 }
 
 impl Engine {
-    /// Returns the switch between data formats.
+    /// Returns the switch to data format 8.
     #[doc(hidden)]
     pub fn format_switch(&self) -> &FormatSwitch {
         &self.shared.format_switch

@@ -36,7 +36,8 @@ pub use crate::compat::store_keys::*;
 ///   release would miss those logouts.
 /// - Format 9 packs the database's entries into segments, and stores the touches of small sessions as deltas. The
 ///   encoding of records, and therefore replication, is unchanged.
-pub const DISK_FORMAT_VERSION: u32 = 9;
+/// - Format 10 adds sorted sets, large sets and short session IDs, which an earlier release would misread.
+pub const DISK_FORMAT_VERSION: u32 = 10;
 
 /// A key of [`Tree::Meta`] that exists from a repair that could not determine which records were lost, until the node has
 /// copied its partitions from other replicas.
