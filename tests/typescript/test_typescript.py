@@ -7,15 +7,29 @@ import pytest
 
 from tests.support import ROOT, tools
 from tests.support.cluster import Cluster
+from tests.support.node_package import CONNECT_REDIS, EXPRESS, copy_sources, development_dependencies, pack, pack_release
 from tests.support.nodejs import copy_scripts, run_node_tests
 from tests.support.ports import reserve_ports
 from tests.support.processes import run
 from tests.support.provider import running_provider
+from tests.support.redis_server import running_redis
 
 PACKAGE = ROOT / "client/typescript"
 PAGES = [ROOT / "docs/guides/node.md", ROOT / "docs/guides/express.md", PACKAGE / "README.md"]
 TESTS = sorted(file.name.removesuffix(".test.mjs") for file in PACKAGE.glob("test/*.test.mjs"))
-APPLICATION_PACKAGES = ["express@5.3.0", "express-session@1.19.0", "passport@0.7.0", "compression@1.8.2"]
+APPLICATION_PACKAGES = [
+    *EXPRESS,
+    *CONNECT_REDIS,
+    "@fastify/cookie@11.1.6",
+    "@fastify/session@11.2.2",
+    "compression@1.8.2",
+    "esbuild@0.28.2",
+    "fastify@5.12.10",
+    "fastify-session-11.1@npm:@fastify/session@11.1.1",
+    "passport@0.7.0",
+    "socket.io@4.8.4",
+    "socket.io-client@4.8.4",
+]
 NODE_CONFIG = """
 [[http.gateway]]
 name = "shop"
@@ -25,37 +39,26 @@ cookie_format = "express"
 """
 
 
-def development_dependencies():
-    versions = json.loads((PACKAGE / "package.json").read_text())["devDependencies"]
-    return [f"{name}@{version}" for name, version in versions.items()]
-
-
 @pytest.fixture(scope="module")
 def build(directory):
-    """A copy of the package, so that the build leaves nothing in the checkout."""
-    build = directory / "checkout/client/typescript"
-    shutil.copytree(PACKAGE, build, ignore=shutil.ignore_patterns("node_modules", "dist", "*.tgz"))
-    shutil.copy(ROOT / "LICENSE", build.parents[1])
-    (build / "node_modules").symlink_to(tools.npm(*development_dependencies()))
-    return build
+    return copy_sources(directory / "checkout")
 
 
 @pytest.fixture(scope="module")
 def tarball(build):
-    """Packing runs tsc."""
-    run("npm", "pack", cwd=build)
-    (tarball,) = build.glob("*.tgz")
-    return tarball
+    return pack(build)
 
 
 @pytest.fixture(scope="module")
 def application(directory, tarball):
-    application = directory / "application"
+    application = directory / "site/application"
     (application / "pages").mkdir(parents=True)
     for page in PAGES:
         shutil.copy(page, application / "pages")
     types = [package for package in development_dependencies() if package.startswith("@types/")]
-    tools.npm_install(application, tarball, *APPLICATION_PACKAGES, *types)
+    # Node.js finds the other packages in the parent directory, so they are installed only once per machine.
+    (application.parent / "node_modules").symlink_to(tools.npm(*APPLICATION_PACKAGES, *types))
+    tools.npm_install(application, tarball, f"sojourn-released@file:{pack_release('08c6f67b')}")
     return copy_scripts(PACKAGE / "test", application)
 
 
@@ -65,8 +68,23 @@ def cluster(binaries, directory):
         yield cluster.up(config=NODE_CONFIG + provider_config)
 
 
+@pytest.fixture(scope="module")
+def redis_url():
+    tools.apt("redis-server")
+    with running_redis() as redis:
+        yield f"redis://127.0.0.1:{redis.port}"
+
+
+def test_lint_root_manifest_describes_the_same_package():
+    """npm reads only the root of a git repository."""
+    root = json.loads((ROOT / "package.json").read_text().replace("client/typescript/", ""))
+    package = json.loads((PACKAGE / "package.json").read_text())
+    del root["private"], package["type"], package["devDependencies"]
+    assert root == package
+
+
 def test_lint_biome(build):
-    run(build / "node_modules/.bin/biome", "ci", "--error-on-warnings", "--colors=off", cwd=build)
+    run(tools.biome(), "ci", "--error-on-warnings", "--colors=off", cwd=build)
 
 
 def test_lint_package_and_an_application_compile(build, application):
@@ -82,8 +100,8 @@ def test_package_has_a_license_and_no_dependencies(tarball, tmp_path):
 
 
 @pytest.mark.parametrize("name", TESTS)
-def test_package(application, cluster, name):
+def test_package(application, cluster, redis_url, name):
     tools.apt("curl")
     # The tests must pass the cluster's CA themselves.
-    env = {**cluster.environment(), "APP_PORT": reserve_ports(), "NODE_EXTRA_CA_CERTS": None}
+    env = {**cluster.environment(), "APP_PORT": reserve_ports(), "REDIS_URL": redis_url, "NODE_EXTRA_CA_CERTS": None}
     run_node_tests(application / f"{name}.test.mjs", env)

@@ -1,7 +1,7 @@
 // Builds the kinds of requests that the client's methods share.
-import * as encode from "./encode";
-import type * as options from "./options";
-import type { Call } from "./rpc";
+import * as encode from "./encode.js";
+import type * as options from "./options.js";
+import type { Call } from "./rpc.js";
 
 export const SESSIONS = "/sojourn.session.v1.SessionService";
 export const DIRECTORY = "/sojourn.directory.v1.DirectoryService";
@@ -9,11 +9,12 @@ export const TOKENS = "/sojourn.token.v1.TokenService";
 
 export function createCall(given: options.CreateOptions): Call {
   const { changes, rest } = encode.changes(given);
-  const { id, idleTimeoutMs, absoluteTimeoutMs, clampTimeouts, ...write } = rest;
+  const { id, idleTimeoutMs, absoluteTimeoutMs, clampTimeouts, switchedAtMs, ...write } = rest;
   // A repeat with a generated ID only leaves an unused session, but a repeated login would count toward the user's
   // session limit, and could evict a session that is in use.
-  const effect = id === undefined && !given.login ? "idempotent" : "non-idempotent";
-  const fields = { adoptedSessionId: id, idleTimeoutMs, absoluteTimeoutMs, clampTimeouts, changes };
+  const isRepeatable = id === undefined ? !given.login : switchedAtMs !== undefined;
+  const effect = isRepeatable ? "idempotent" : "non-idempotent";
+  const fields = { adoptedSessionId: id, idleTimeoutMs, absoluteTimeoutMs, clampTimeouts, switchedAtMs, changes };
   return sessionWrite("Create", effect, fields, write);
 }
 

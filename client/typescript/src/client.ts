@@ -8,17 +8,18 @@ import {
   sessionWrite,
   TOKENS,
   tokenCall,
-} from "./calls";
-import { type ClientOptions, resolveConfig } from "./config";
-import * as decode from "./decode";
-import * as encode from "./encode";
-import { errorFromWire } from "./error-mapping";
-import type { SojournError } from "./errors";
-import { renewOrEnd } from "./login";
-import type * as options from "./options";
-import type * as results from "./results";
-import { type Call, Rpc } from "./rpc";
-import type * as wire from "./wire";
+} from "./calls.js";
+import { type ClientOptions, resolveConfig } from "./config.js";
+import * as decode from "./decode.js";
+import * as encode from "./encode.js";
+import { errorFromWire } from "./error-mapping.js";
+import type { SojournError } from "./errors.js";
+import { prepareToKeep } from "./keep-hooks.js";
+import { renewOrEnd } from "./login.js";
+import type * as options from "./options.js";
+import type * as results from "./results.js";
+import { type Call, Rpc } from "./rpc.js";
+import type * as wire from "./wire.js";
 
 /** A client for the session, directory and token services. Create one per process, and share it. */
 export class Sojourn {
@@ -49,7 +50,7 @@ export class Sojourn {
 
   /** Reads a session, or fails with `SessionEndedError`. It extends the idle timeout only with `touch`. */
   async get(id: string, given: options.GetOptions = {}): Promise<results.ReadResult> {
-    const { touch, causalToken, allowStale, ...rest } = given;
+    const { touch, causalToken, allowStale, retryLookup, onStale, ...rest } = given;
     const read = encode.read(rest);
     const response = await this.#rpc.onSession<wire.GetResponse>(id, {
       path: `${SESSIONS}/Get`,
@@ -57,6 +58,8 @@ export class Sojourn {
       message: (token) => ({ options: { ...read.options, touch, causalToken: token } }),
       causalToken,
       allowStale,
+      retryLookup,
+      onStale,
       ...read.delivery,
     });
     return decode.read(id, response);
@@ -87,7 +90,11 @@ export class Sojourn {
     const { touch, returnSession, expect = {}, idleTimeoutMs, exactDeadline, ...write } = rest;
     const expectedHere = encode.expectations(expect);
     const fields = { changes, touch, returnSession, expectedHere, idleTimeoutMs, exactDeadline };
-    const call = sessionWrite("Update", expectedHere.length > 0 ? "non-idempotent" : effect, fields, write);
+    // A repeat would fail its own condition, although the write was applied.
+    const changesExpected = Object.keys(expect).some(
+      (name) => Object.hasOwn(given.set ?? {}, name) || given.remove?.includes(name),
+    );
+    const call = sessionWrite("Update", changesExpected ? "non-idempotent" : effect, fields, write);
     return decode.update(id, await this.#rpc.onSession<wire.UpdateResponse>(id, call));
   }
 
@@ -153,6 +160,7 @@ export class Sojourn {
   ): Promise<results.EndAllSessionsResult> {
     const { keep, ...rest } = given;
     const call = logoutWrite(`${DIRECTORY}/EndAllSessions`, "non-idempotent", { principal, keepSessionId: keep }, rest);
+    if (keep) await prepareToKeep(this, keep);
     const response = await this.#rpc.inNamespace<wire.EndAllSessionsResponse>(call);
     return { ...decode.receipt(response), sessionsEnded: response.sessionsEnded };
   }

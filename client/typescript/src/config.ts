@@ -1,6 +1,6 @@
 import { isIPv4 } from "node:net";
-import { UsageError } from "./errors";
-import { checkInteger, rejectUnknownOptions } from "./validation";
+import { UsageError } from "./errors.js";
+import { checkInteger, rejectUnknownOptions } from "./validation.js";
 
 export interface ClientOptions {
   /** The URL of a node's HTTP port, or several separated by commas. Default: `SOJOURN_URL`. */

@@ -1,9 +1,9 @@
 // Converts the JSON form of responses to results.
 import { isUtf8 } from "node:buffer";
-import type { SetMember } from "./options";
-import { mapValues } from "./records";
-import type * as results from "./results";
-import type * as wire from "./wire";
+import type { SetMember } from "./options.js";
+import { mapValues } from "./records.js";
+import type * as results from "./results.js";
+import type * as wire from "./wire.js";
 
 export function token(base64: string): string {
   return Buffer.from(base64, "base64").toString("base64url");

@@ -1,11 +1,11 @@
 // Converts arguments to the JSON form of the requests in proto/sojourn.
 import { randomBytes } from "node:crypto";
-import { UsageError } from "./errors";
-import type * as options from "./options";
-import { mapValues } from "./records";
-import type { Effect, Request } from "./transport";
-import { checkInteger, rejectUnknownOptions } from "./validation";
-import type * as wire from "./wire";
+import { UsageError } from "./errors.js";
+import type * as options from "./options.js";
+import { mapValues } from "./records.js";
+import type { Effect, Request } from "./transport.js";
+import { checkInteger, rejectUnknownOptions } from "./validation.js";
+import type * as wire from "./wire.js";
 
 /** The settings of a request that are not part of its message. */
 export type Delivery = Pick<Request, "timeoutMs" | "traceparent" | "waitsForReplicas"> & options.RequestOptions;

@@ -1,4 +1,4 @@
-import type { Endpoint } from "./endpoint";
+import type { Endpoint } from "./endpoint.js";
 
 const COOLDOWN_MS = 5_000;
 

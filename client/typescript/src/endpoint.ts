@@ -1,11 +1,10 @@
-import http from "node:http";
-import https from "node:https";
-import type { Config } from "./config";
-import { errorFromWire, type WireError } from "./error-mapping";
-import { SojournError, UnavailableError } from "./errors";
+import type { Config } from "./config.js";
+import { errorFromWire, type WireError } from "./error-mapping.js";
+import { SojournError, UnavailableError } from "./errors.js";
+import type { Connection, Exchange } from "./http/connection.js";
+import { Pool } from "./http/pool.js";
+import { ProtocolError } from "./http/response-parser.js";
 
-const RESPONSE_BYTES_MAX = 128 * 1024 * 1024;
-const IDLE_CONNECTION_TIMEOUT_MS = 25_000;
 /** The node's deadline is earlier than the client's by up to this much, so that its error arrives in time. */
 const RESPONSE_MARGIN_MS_MAX = 100;
 
@@ -30,95 +29,78 @@ export interface Failure {
 
 export type Outcome = { response: unknown } | Failure;
 
-/** The connection pool of one URL. */
+/** Sends Connect requests to one URL. */
 export class Endpoint {
   readonly #url: URL;
-  readonly #apiKey: string;
-  readonly #protocol: typeof http | typeof https;
-  readonly #agent: http.Agent;
+  readonly #pool: Pool;
+  readonly #commonHeaders: string;
 
   constructor(url: URL, config: Config) {
     this.#url = url;
-    this.#apiKey = config.apiKey;
-    this.#protocol = url.protocol === "https:" ? https : http;
-    this.#agent = new this.#protocol.Agent({
-      keepAlive: true,
-      maxSockets: config.connectionsMax,
-      timeout: IDLE_CONNECTION_TIMEOUT_MS,
-      ca: config.ca,
-    });
+    this.#pool = new Pool(url, config);
+    this.#commonHeaders = [
+      `host: ${url.host}`,
+      `authorization: Bearer ${config.apiKey}`,
+      "content-type: application/json",
+      "connect-protocol-version: 1",
+    ].join("\r\n");
   }
 
-  /** Sends one Connect request, without retries. */
+  /** Sends one request, without retries. */
   send(attempt: Attempt): Promise<Outcome> {
     return new Promise((resolve) => {
-      const request = this.#protocol.request(new URL(attempt.path, this.#url), {
-        method: "POST",
-        agent: this.#agent,
-        headers: this.#headers(attempt),
-      });
+      const { timeoutMs, continueTimeoutMs = timeoutMs } = attempt;
+      let connection: Connection | undefined;
       let isSent = false;
-      let hasResponse = false;
       const settle = (outcome: Outcome): void => {
         clearTimeout(timer);
         clearTimeout(continueTimer);
         resolve(outcome);
       };
-      const fail = (error: SojournError, wasConnectionStale = false): void => {
-        settle({ error, mayHaveBeenApplied: isSent, wasConnectionStale });
-        request.destroy();
+      const timeOut = (): void => {
+        const error = this.#unavailable("deadline_exceeded", "TIMED_OUT", "did not respond in time");
+        settle({ error, mayHaveBeenApplied: isSent });
+        if (connection) connection.close();
+        else this.#pool.cancel(exchange);
       };
-      const timeOut = (): void => fail(this.#unavailable("deadline_exceeded", "TIMED_OUT", "did not respond in time"));
-      const failConnection = (cause: NodeJS.ErrnoException): void => {
-        const wasClosed = cause.code === "ECONNRESET" || cause.code === "EPIPE";
-        const error = this.#unavailable("unavailable", "CONNECTION_FAILED", `failed: ${cause.code ?? cause.name}`);
-        fail(error, wasClosed && request.reusedSocket && !hasResponse);
+      const timer = setTimeout(timeOut, timeoutMs);
+      const continueTimer = continueTimeoutMs < timeoutMs ? setTimeout(timeOut, continueTimeoutMs) : undefined;
+      const exchange: Exchange = {
+        head: this.#head(attempt),
+        body: attempt.body,
+        expectsContinue: attempt.continueTimeoutMs !== undefined,
+        onConnection: (assigned) => {
+          connection = assigned;
+        },
+        onSent: () => {
+          clearTimeout(continueTimer);
+          isSent = true;
+        },
+        onResponse: (status, text) => settle(this.#parse(status, text, isSent)),
+        onError: (cause, wasConnectionStale) => {
+          const error =
+            cause instanceof ProtocolError
+              ? this.#unavailable("unavailable", "BAD_RESPONSE", `returned ${cause.message}`)
+              : this.#unavailable("unavailable", "CONNECTION_FAILED", `failed: ${cause.code ?? cause.name}`);
+          settle({ error, mayHaveBeenApplied: isSent, wasConnectionStale });
+        },
       };
-      const timer = setTimeout(timeOut, attempt.timeoutMs);
-      const { continueTimeoutMs } = attempt;
-      const continueTimer = continueTimeoutMs === undefined ? undefined : setTimeout(timeOut, continueTimeoutMs);
-
-      request.on("error", failConnection);
-      request.on("response", (response) => {
-        hasResponse = true;
-        const chunks: Buffer[] = [];
-        let size = 0;
-        response.on("error", failConnection);
-        response.on("data", (chunk: Buffer) => {
-          chunks.push(chunk);
-          size += chunk.length;
-          if (size > RESPONSE_BYTES_MAX) fail(this.#badResponse(`more than ${RESPONSE_BYTES_MAX} bytes`));
-        });
-        response.on("end", () => {
-          settle(this.#parse(response.statusCode ?? 0, Buffer.concat(chunks).toString(), isSent));
-          // After an early rejection the body is still outstanding, so the connection cannot be reused.
-          if (!request.writableEnded) request.destroy();
-        });
-      });
-      const sendBody = (): void => {
-        clearTimeout(continueTimer);
-        isSent = true;
-        request.end(attempt.body);
-      };
-      if (continueTimer === undefined) sendBody();
-      else request.once("continue", sendBody);
+      this.#pool.send(exchange);
     });
   }
 
   close(): void {
-    this.#agent.destroy();
+    this.#pool.close();
   }
 
-  #headers({ body, timeoutMs, continueTimeoutMs, traceparent }: Attempt): http.OutgoingHttpHeaders {
-    return {
-      authorization: `Bearer ${this.#apiKey}`,
-      "content-type": "application/json",
-      "content-length": Buffer.byteLength(body),
-      "connect-protocol-version": "1",
-      "connect-timeout-ms": Math.ceil(timeoutMs - Math.min(timeoutMs / 10, RESPONSE_MARGIN_MS_MAX)),
-      ...(continueTimeoutMs !== undefined && { expect: "100-continue" }),
-      ...(traceparent !== undefined && { traceparent }),
-    };
+  /** The API key and the trace context have been checked for line breaks. */
+  #head({ path, body, timeoutMs, continueTimeoutMs, traceparent }: Attempt): string {
+    const nodeTimeoutMs = Math.ceil(timeoutMs - Math.min(timeoutMs / 10, RESPONSE_MARGIN_MS_MAX));
+    let head = `POST ${path} HTTP/1.1\r\n${this.#commonHeaders}\r\n`;
+    head += `content-length: ${Buffer.byteLength(body)}\r\nconnect-timeout-ms: ${nodeTimeoutMs}\r\n`;
+    if (continueTimeoutMs !== undefined) head += "expect: 100-continue\r\n";
+    if (traceparent !== undefined) head += `traceparent: ${traceparent}\r\n`;
+    return `${head}\r\n`;
   }
 
   #parse(status: number, text: string, isSent: boolean): Outcome {

@@ -1,4 +1,4 @@
-import * as errors from "./errors";
+import * as errors from "./errors.js";
 
 type ErrorClass = new (details: errors.ErrorDetails) => errors.SojournError;
 

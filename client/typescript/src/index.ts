@@ -1,5 +1,5 @@
-export { Sojourn } from "./client";
-export type { ClientOptions } from "./config";
-export * from "./errors";
-export type * from "./options";
-export type * from "./results";
+export { Sojourn } from "./client.js";
+export type { ClientOptions } from "./config.js";
+export * from "./errors.js";
+export type * from "./options.js";
+export type * from "./results.js";

@@ -1,9 +1,9 @@
 // Deals with the session that a login replaces.
-import type { Sojourn } from "./client";
-import { PartialWriteError } from "./errors";
-import type { Login, LoginOptions, RequestOptions } from "./options";
-import { endUnderAnyId, ignoreEnded, renewalKey, replaceContent, supportsRenewal, wasJustRenewed } from "./renewal";
-import type { ReadResult, Session } from "./results";
+import type { Sojourn } from "./client.js";
+import { PartialWriteError } from "./errors.js";
+import type { Login, LoginOptions, RequestOptions } from "./options.js";
+import { endUnderAnyId, ignoreEnded, renewalKey, replaceContent, supportsRenewal, wasJustRenewed } from "./renewal.js";
+import type { ReadResult, Session } from "./results.js";
 
 /** Returns the renewed session if `replaces` belongs to the same user. Otherwise the caller creates a new one. */
 export async function renewOrEnd(

@@ -66,9 +66,14 @@ export interface CreateOptions extends Omit<Changes, "remove" | "removeFromSets"
   absoluteTimeoutMs?: number;
   /** Clamp the timeouts to the namespace's limits instead of failing. */
   clampTimeouts?: boolean;
+  /**
+   * Adopts the session `id` from a store that the application stopped using at this time. If Sojourn has the session,
+   * it is returned unchanged. If it has ended, or a logout covers it, the request fails with `SessionEndedError`.
+   */
+  switchedAtMs?: number;
 }
 
-export interface LoginOptions extends Omit<CreateOptions, "login"> {
+export interface LoginOptions extends Omit<CreateOptions, "login" | "switchedAtMs"> {
   /**
    * The ID of the previous session. A live session of the same user is renewed: it gets a new ID and the given content,
    * keeps its absolute deadline, and ends with any concurrent logout. Any other session is revoked first.
@@ -94,6 +99,10 @@ export interface BatchGetOptions extends RequestOptions {
 export interface GetOptions extends BatchGetOptions, CausalOptions {
   /** Also extend the idle timeout. A plain read does not. */
   touch?: boolean;
+  /** Whether to retry while the node cannot find out if the session exists (`NotYetError`). Default: true. */
+  retryLookup?: boolean;
+  /** Called if `allowStale` drops the causal token. Discard the token then, or the next read waits for it again. */
+  onStale?: () => void;
 }
 
 export interface TouchOptions extends WriteOptions, CausalOptions {

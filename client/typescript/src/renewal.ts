@@ -1,11 +1,11 @@
 // A renewal gives a logged-in session a new ID by rotation. The session keeps its record, so every logout of the old
 // ID also ends the new one, and the user's session limit counts it once.
 import { type CipherKey, createHmac } from "node:crypto";
-import type { Sojourn } from "./client";
-import { SessionEndedError, SessionRotatedError } from "./errors";
-import type { Changes, RevokeOptions } from "./options";
-import { mapValues } from "./records";
-import type { Session } from "./results";
+import type { Sojourn } from "./client.js";
+import { SessionEndedError, SessionRotatedError } from "./errors.js";
+import type { Changes, RevokeOptions } from "./options.js";
+import { mapValues } from "./records.js";
+import type { Session } from "./results.js";
 
 /** How long after a renewal a request with the old ID is assumed to have been concurrent with it. */
 const OVERLAP_MS = 5_000;

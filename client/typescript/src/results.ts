@@ -1,4 +1,4 @@
-import type { Attributes, Login, PolicySettings, SetMember } from "./options";
+import type { Attributes, Login, PolicySettings, SetMember } from "./options.js";
 
 export interface CausalResult {
   /** Pass it to a later request, in any process and region, to see at least this state. It is base64url. */

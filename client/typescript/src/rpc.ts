@@ -1,13 +1,15 @@
-import { CausalMemory } from "./causal-memory";
-import type { Config } from "./config";
-import * as decode from "./decode";
-import * as encode from "./encode";
-import { PartialWriteError, UsageError } from "./errors";
-import type { CausalOptions } from "./options";
-import { type Request, Transport } from "./transport";
-import type * as wire from "./wire";
+import { CausalMemory } from "./causal-memory.js";
+import type { Config } from "./config.js";
+import * as decode from "./decode.js";
+import * as encode from "./encode.js";
+import { PartialWriteError, UsageError } from "./errors.js";
+import type { CausalOptions } from "./options.js";
+import { type Request, Transport } from "./transport.js";
+import type * as wire from "./wire.js";
 
-export type Call = Pick<Request, "path" | "effect" | "message"> & encode.Delivery & CausalOptions;
+export type Call = Pick<Request, "path" | "effect" | "message" | "retryLookup" | "onStale"> &
+  encode.Delivery &
+  CausalOptions;
 
 /** Adds the namespace to requests, and carries causal tokens from each response to the session's next request. */
 export class Rpc {

@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Config, TIMEOUT_MS_MAX } from "./config";
-import { type Attempt, Endpoint, type Failure } from "./endpoint";
-import { EndpointSelector } from "./endpoint-selector";
-import { NotYetError, OutcomeUnknownError, type SojournError, UnavailableError, UsageError } from "./errors";
-import { checkInteger, rejectNonFiniteNumbers } from "./validation";
+import { type Config, TIMEOUT_MS_MAX } from "./config.js";
+import { type Attempt, Endpoint, type Failure } from "./endpoint.js";
+import { EndpointSelector } from "./endpoint-selector.js";
+import { NotYetError, OutcomeUnknownError, type SojournError, UnavailableError, UsageError } from "./errors.js";
+import { checkInteger, rejectNonFiniteNumbers } from "./validation.js";
 
 const BACKOFF_BASE_MS = 50;
 const BACKOFF_MS_MAX = 1_000;
@@ -24,6 +24,8 @@ export interface Request {
   causalToken?: string;
   /** Whether to drop the causal token once a node has rejected it or waited for it in vain. */
   allowStale?: boolean;
+  onStale?: () => void;
+  retryLookup?: boolean;
   /** Whether the node may need the whole deadline, because it waits for other replicas. */
   waitsForReplicas?: boolean;
   timeoutMs?: number;
@@ -65,8 +67,10 @@ export class Transport {
           if (!isNodeFailure) this.#selector.markHealthy(endpoint);
           if (request.allowStale && causalToken && ["NOT_YET", "MALFORMED_TOKEN"].includes(error.reason)) {
             causalToken = undefined;
+            request.onStale?.();
             continue;
           }
+          if (request.retryLookup === false && !causalToken && error instanceof NotYetError) throw error;
           if (isNodeFailure && !outcome.wasConnectionStale) this.#selector.markFailed(endpoint);
           failures.addOrThrow(outcome);
           retryAfterMs = Math.max(retryAfterMs, error.retryAfterMs);
@@ -117,6 +121,8 @@ class Failures {
       this.unknownOutcome = new OutcomeUnknownError(error);
       if (this.effect === "non-idempotent") throw this.unknownOutcome;
     }
+    // The condition may have been true for the earlier attempt.
+    if (error.reason === "NOT_AS_EXPECTED") throw this.unknownOutcome ?? error;
     if (!(error instanceof UnavailableError)) throw error;
     if (error.retryAfterMs > 0) this.#fromNode = error;
     this.#latest = error;

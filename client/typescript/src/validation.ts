@@ -1,4 +1,4 @@
-import { UsageError } from "./errors";
+import { UsageError } from "./errors.js";
 
 /** Rejects the options that remain after destructuring, so that a misspelled requirement is never ignored. */
 export function rejectUnknownOptions(rest: object): void {

@@ -1,5 +1,5 @@
 // The JSON form of the responses in proto/sojourn, with only the fields that the client reads.
-import type { WireError } from "./error-mapping";
+import type { WireError } from "./error-mapping.js";
 
 type Int64 = string;
 type Base64 = string;

@@ -127,7 +127,7 @@ test("access tokens carry claims, verify with the keys, and end with their sessi
 test("rejections are typed, change nothing, and reveal no secrets", async () => {
   const { id } = await eu.create({ set: { step: "secret-value" } });
   const stranger = connect(urls.eu, { apiKey: `${apiKey}x` });
-  const large = { set: { step: "secret-value".repeat(10_000) } };
+  const large = { set: { step: "secret-value".repeat(30_000) } };
   const errors = [
     await fails(eu.update(id, { set: { step: 2 }, expect: { step: "secret-value-2" } }), sojourn.ConflictError),
     await fails(eu.update(id, large), sojourn.LimitExceededError, "LIMIT_EXCEEDED"),

@@ -64,8 +64,8 @@ test("the mfaPassed race gives a state that some request wrote", async (t) => {
     ["partitioned", partitioned, ["login", "mfa"]],
   ]) {
     const states = await raceLoginWithMfa(site, during, order);
-    t.diagnostic(`${name}: new cookie ${JSON.stringify(states[2])}, old cookie ${JSON.stringify(states[0])}`);
-    assert.deepEqual(states, [{}, {}, bob, bob]);
+    t.diagnostic(`${name}: ${JSON.stringify(states[0])}`);
+    assert.deepEqual(states, [bob, bob, bob, bob]);
   }
 });
 
@@ -114,8 +114,11 @@ test("a late response does not reset the browser to a revoked cookie", async (t)
     const site = await startSite(t, options);
     const browser = await browserWith(site.eu, { theme: "dark" });
     const finish = await browser.begin(site.eu);
-    await browser.write(site.eu, { user: "bob" });
+    await browser.visit(site.eu, async (request) => {
+      await call(request, "regenerate");
+      request.session.user = "bob";
+    });
     await finish(fields);
-    assert.deepEqual(await browser.read(site.eu), { theme: "dark", user: "bob" });
+    assert.deepEqual(await browser.read(site.eu), { user: "bob" });
   }
 });

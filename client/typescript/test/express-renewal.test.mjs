@@ -237,7 +237,7 @@ test("at a node that does not keep users apart, regenerate creates a new session
 
 test("a regenerated session that is never saved does not stay logged in", async (t) => {
   const site = await startShop(t);
-  const overfill = (request) => void Object.assign(request.session, { large: "x".repeat(70_000) });
+  const overfill = (request) => void Object.assign(request.session, { large: "x".repeat(300_000) });
   for (const steps of [[overfill], [overfill, (it) => call(it, "save")], [(it) => delete it.session]]) {
     const { user, browser } = await loggedIn(site);
     await browser.send(site.eu, async (request) => {

@@ -1,16 +1,18 @@
 // The Express middleware: logins, cookies, expiry, streaming and failures.
 import assert from "node:assert/strict";
+import http from "node:http";
 import { Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import { test } from "node:test";
 import compression from "compression";
+import express from "express";
 import { Passport } from "passport";
 import { SessionRevokedError, UsageError } from "sojourn-client";
 import { sojournSession } from "sojourn-client/express";
 import { apiKey, urls } from "./cluster.mjs";
 import { dropConnection, startProxy } from "./proxy.mjs";
 import { Browser, browserWith, call, fieldsOf, SECRET, startApp, startSite } from "./site.mjs";
-import { connect, eu, fails, partitioned, replicasAgree, uniqueName, us } from "./support.mjs";
+import { connect, eu, fails, listen, partitioned, replicasAgree, uniqueName, us } from "./support.mjs";
 
 const DAY_MS = 24 * 60 * 60 * 1000;
 
@@ -75,7 +77,7 @@ test("Passport logs users in and out", async (t) => {
   assert.equal(await browser.visit(site.eu, (request) => request.user), null);
 });
 
-test("a login gets a new ID, also with an explicit save and a custom user field", async (t) => {
+test("a login keeps the ID, also with an explicit save and a custom user field", async (t) => {
   const site = await startSite(t, { user: (fields) => fields.account?.email });
   const browser = await browserWith(site.eu, { theme: "dark" });
   const anonymousId = browser.sessionId;
@@ -84,7 +86,7 @@ test("a login gets a new ID, also with an explicit save and a custom user field"
     await call(request, "save");
     request.session.afterSave = true;
   });
-  await fails(eu.get(anonymousId), SessionRevokedError);
+  assert.equal(browser.sessionId, anonymousId);
   assert.equal((await eu.get(browser.sessionId)).login.principal, "ada@example.com");
   const fields = { theme: "dark", account: { email: "ada@example.com" }, afterSave: true };
   assert.deepEqual(await browser.read(site.us), fields);
@@ -111,7 +113,7 @@ test("across a network partition, a request waits for its own writes, and nobody
     const browser = await browserWith(site.eu, { user: "ada" });
     const [fields, response] = await Promise.all([known.read(impatient), browser.send(impatient, fieldsOf)]);
     assert.deepEqual(fields, { step: 1 });
-    assert.deepEqual([response.status, response.headers.getSetCookie()], [503, []]);
+    assert.deepEqual([response.status, await response.json()], [200, {}]);
     return [browser, read];
   });
   assert.deepEqual(await patientRead, { step: 2 });
@@ -203,7 +205,7 @@ test("a failed save reaches the error handler instead of looking like a success"
   const site = await startSite(t);
   const browser = await browserWith(site.eu, { a: 1 });
   for (const [fields, error] of [
-    [{ large: "x".repeat(100_000) }, "LimitExceededError"],
+    [{ large: "x".repeat(300_000) }, "LimitExceededError"],
     [{ big: 1n }, "UsageError"],
     [{ "sojourn:cookie": 1 }, "UsageError"],
     [{ user: { name: "no ID" } }, "UsageError"],
@@ -227,4 +229,31 @@ test("unsupported options are rejected at startup", () => {
   for (const options of [{ resave: true }, { store: {} }, { user: "user" }]) {
     assert.throws(() => sojournSession({ client: eu, secret: SECRET, ...options }), UsageError);
   }
+});
+
+test("a handler that responds twice delivers its first response, although Express closes the socket", async (t) => {
+  const app = express()
+    .set("env", "test")
+    .use(sojournSession({ client: eu, secret: SECRET }));
+  app.use((request, response) => {
+    request.session.flash = "wrong password";
+    response.status(401).send("denied");
+    request.session.user = "ada";
+    response.status(200).send("welcome");
+  });
+  const browser = new Browser();
+  const response = await browser.send(await listen(t, http.createServer(app)));
+  assert.deepEqual([response.status, await response.text()], [401, "denied"]);
+  assert.deepEqual(await browser.read((await startSite(t)).eu), { flash: "wrong password" });
+});
+
+test("a save whose response is lost is retried", async (t) => {
+  const proxy = await startProxy(t, urls.eu, { intercept: (_, number) => number === 3 && dropConnection });
+  const url = await startApp(t, sojournSession({ client: connect(proxy.url), secret: SECRET }));
+  const browser = await browserWith(url, { user: "ada" });
+  await browser.write(url, { step: 1 });
+  assert.deepEqual(
+    proxy.requests.map(({ method }) => method),
+    ["Create", "Get", "Update", "Update"],
+  );
 });

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
+import { build } from "esbuild";
 import { apiKey, output, urls, waitUntil } from "./cluster.mjs";
 import { uniqueName } from "./support.mjs";
 
@@ -40,6 +41,24 @@ for (const page of ["node.md", "README.md"]) {
     if (blocks.length > 1) await play(blocks);
   });
 }
+
+test("the first example and both stores run from an ESM or CommonJS bundle", async () => {
+  const [{ code, shown }] = examples("node.md");
+  const stores = `
+    import { sojournSession } from "sojourn-client/express";
+    import { SojournStore } from "sojourn-client/fastify";
+    console.log(typeof sojournSession({ secret: "secret" }), typeof new SojournStore().get);`;
+  // express-session itself is CommonJS, so it does not work inside an ESM bundle.
+  for (const [format, source, external, expected] of [
+    ["esm", code, [], shown],
+    ["esm", stores, ["express-session"], "function function\n"],
+    ["cjs", stores, [], "function function\n"],
+  ]) {
+    const outfile = `${uniqueName()}.${format === "esm" ? "mjs" : "cjs"}`;
+    await build({ entryPoints: [save(source)], bundle: true, platform: "node", format, external, outfile });
+    assert.equal(await output("node", outfile), expected);
+  }
+});
 
 test("express.md: the application serves the requests that the page shows", async (t) => {
   const port = process.env.APP_PORT;

@@ -7,7 +7,7 @@ import { sojournSession } from "sojourn-client/express";
 import { deferred, eu, listen, us } from "./support.mjs";
 
 export const SECRET = "for tests only";
-const handlers = [];
+export const handlers = [];
 
 /** Starts an application with this middleware, and returns its URL. */
 export function startApp(t, ...middleware) {
@@ -29,8 +29,8 @@ export async function startSite(t, options = {}, ...middleware) {
 }
 
 /** The control: the same site with an ordinary store, which both regions share. */
-export async function startMemorySite(t) {
-  const url = await startApp(t, session({ secret: SECRET, resave: false, saveUninitialized: false }));
+export async function startMemorySite(t, options = {}) {
+  const url = await startApp(t, session({ secret: SECRET, resave: false, saveUninitialized: false, ...options }));
   return { eu: url, us: url };
 }
 
@@ -41,6 +41,12 @@ export function fieldsOf({ session: { cookie: _, ...fields } }) {
 /** Calls a method of `req.session` that takes a callback. */
 export function call(request, method) {
   return new Promise((resolve, reject) => request.session[method]((error) => (error ? reject(error) : resolve())));
+}
+
+export function callStore({ sessionStore }, method, ...args) {
+  return new Promise((resolve, reject) =>
+    sessionStore[method](...args, (error, result) => (error ? reject(error) : resolve(result))),
+  );
 }
 
 export class Browser {
@@ -62,7 +68,11 @@ export class Browser {
   async send(url, handler) {
     const headers = { cookie: this.cookieHeader, "user-agent": "test browser" };
     const response = await fetch(`${url}/${handlers.push(handler) - 1}`, { headers, redirect: "manual" });
-    for (const cookie of response.headers.getSetCookie()) this.cookies.set(...cookie.split(";")[0].split("="));
+    for (const cookie of response.headers.getSetCookie()) {
+      const [name, value] = cookie.split(";")[0].split("=");
+      if (cookie.includes("; Max-Age=0")) this.cookies.delete(name);
+      else this.cookies.set(name, value);
+    }
     return response;
   }
 

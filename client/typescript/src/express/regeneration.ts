@@ -1,22 +1,23 @@
 // `regenerate` must return the final ID before the application has said who the next user is. For a logged-in session
 // it therefore takes two writes: a rotation, and the first save, which sets the user and the fields.
 import type { CipherKey } from "node:crypto";
-import type { Sojourn } from "../client";
-import { ConflictError } from "../errors";
-import type { Attributes, Login } from "../options";
-import { endUnderAnyId, ignoreEnded, renewalKey, replaceContent } from "../renewal";
-import type { Session } from "../results";
-import { COOKIE_ATTRIBUTE, type Snapshot } from "./snapshot";
+import { isDeepStrictEqual } from "node:util";
+import type { Sojourn } from "../client.js";
+import { ConflictError } from "../errors.js";
+import type { Attributes, Login } from "../options.js";
+import { endUnderAnyId, ignoreEnded, renewalKey, replaceContent } from "../renewal.js";
+import type { Session } from "../results.js";
+import { COOKIE_ATTRIBUTE, type Snapshot } from "../store/snapshot.js";
+import { NOBODY, OWNER_ATTRIBUTE, type Stored } from "../store/stored.js";
 
 /** The idle timeout of a node with the default configuration. */
 const IDLE_TIMEOUT_MS_DEFAULT = 30 * 60 * 1000;
-const NOBODY: Login = { principal: "", level: 0 };
 
 /** Returns the session under its new ID, or `undefined` if it has ended or another client has rotated it. */
 export async function rotate(
   client: Sojourn,
   secret: CipherKey,
-  id: string,
+  { id, owner, causalToken }: Stored,
   principal: string,
 ): Promise<Session | undefined> {
   try {
@@ -30,9 +31,13 @@ export async function rotate(
       // The first save waits for the namespace's consistency level.
       consistency: "local-one",
       returnSession: true,
+      causalToken,
       allowStale: true,
     });
-    return session;
+    if (!session || isDeepStrictEqual(session.attributes[OWNER_ATTRIBUTE], owner)) return session;
+    // The user has left since this request loaded the session, and the rotation must not bring them back.
+    await endUnderAnyId(client, session.id, session, { reason: "replaced" });
+    return undefined;
   } catch (error) {
     return error instanceof ConflictError ? undefined : ignoreEnded(error);
   }
@@ -57,7 +62,10 @@ export async function saveFirst(
     idleTimeoutMs = (await client.getPolicy()).idleTimeoutMs || IDLE_TIMEOUT_MS_DEFAULT;
   }
   const write = async (stored: Session, expect: Attributes): Promise<Session | undefined> => {
-    const changes = { ...replaceContent(stored, { set: current.attributes() }), login, idleTimeoutMs };
+    const content = replaceContent(stored, { set: current.attributes() });
+    // The other request of a double click still compares the owner.
+    const remove = content.remove?.filter((name) => name !== OWNER_ATTRIBUTE);
+    const changes = { ...content, remove, login, idleTimeoutMs };
     const options = { expect, touch: true, returnSession: true, causalToken: stored.causalToken };
     return (await client.update(stored.id, { ...changes, ...options }).catch(ignoreEnded))?.session;
   };

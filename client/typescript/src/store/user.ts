@@ -1,13 +1,18 @@
-import type { SessionData } from "express-session";
-import { UsageError } from "../errors";
+import { UsageError } from "../errors.js";
 
 /** Returns the logged-in user's ID from a session's fields as they are stored, or nothing if nobody is logged in. */
-export type UserSelector = (fields: Partial<SessionData> & Record<string, unknown>) => unknown;
+export type UserSelector = (fields: Record<string, unknown>) => unknown;
+
+/** Where a profile has its ID. The first five are those that nodes read on the Redis port, in the same order. */
+const ID_KEYS = ["id", "_id", "sub", "nameID", "email", "userId", "user_id", "uid", "username"];
 
 export const defaultUser: UserSelector = (fields) => {
   const passport = fields.passport as { user?: unknown } | null | undefined;
   const user = [passport?.user, fields.user, fields.userId].find((candidate) => !isNobody(candidate));
-  return typeof user === "object" && user !== null && "id" in user && !isNobody(user.id) ? user.id : user;
+  if (typeof user !== "object") return user;
+  const profile = user as Record<string, unknown>;
+  const key = ID_KEYS.find((name) => !isNobody(profile[name]));
+  return key === undefined ? user : profile[key];
 };
 
 /** An ID that cannot be read is an error, because global logout would silently miss that session. */
@@ -18,5 +23,6 @@ export function toPrincipal(user: unknown): string | undefined {
 }
 
 function isNobody(user: unknown): boolean {
-  return user === undefined || user === null || user === false || user === "";
+  if (user === undefined || user === null || user === false || user === "") return true;
+  return typeof user === "object" && Object.keys(user).length === 0;
 }

@@ -1,0 +1,116 @@
+import type { CipherKey } from "node:crypto";
+import { SessionEndedError, UsageError } from "../errors.js";
+import { supportsRenewal } from "../renewal.js";
+import type { Session } from "../results.js";
+import type { Repository } from "../store/repository.js";
+import type { Snapshot } from "../store/snapshot.js";
+import { type Stored, toLogin, toStored } from "../store/stored.js";
+import { rotate, saveFirst } from "./regeneration.js";
+
+/** What one request knows about one session ID. */
+export class TrackedSession {
+  /** As last read or written. Absent if the request has done neither. */
+  stored: Stored | undefined;
+  /** The token of this request's last write. */
+  writeToken: string | undefined;
+  /** The ID no longer works. The session may live on under a renewed ID. */
+  hasEnded = false;
+  isSaveRequested = false;
+  /** This request has revoked or renewed the ID itself, so nothing is left to revoke. */
+  isRetired = false;
+  /** Present from the `regenerate` of a logged-in session until its first save. `rotated` is absent if that failed. */
+  renewal: { previous: Stored; rotated: Session | undefined } | undefined;
+
+  constructor(
+    readonly repository: Repository,
+    readonly id: string,
+    /** Whether the ID was generated for this request, so that no store has it before it is saved. */
+    readonly isNew: boolean,
+    readonly userAgent: string | undefined,
+  ) {}
+
+  get isLoggedIn(): boolean {
+    return this.stored?.snapshot.principal(this.repository.settings.user) !== undefined;
+  }
+
+  /** Returns the new state, or `undefined` if the write was discarded. */
+  async save(loaded: Stored | undefined, current: Snapshot): Promise<Stored | undefined> {
+    if (current.hasExpired) await this.end("logout");
+    if (this.isRetired || (this.hasEnded && !loaded)) return undefined;
+    try {
+      // An update never creates a session, so a stale write cannot undo a logout.
+      const saved = await (loaded ? this.repository.save(loaded, current, this.userAgent) : this.#saveFirst(current));
+      if (saved && saved !== loaded) {
+        this.stored = saved;
+        this.writeToken = saved.causalToken;
+      }
+      return saved;
+    } catch (error) {
+      this.noteEnded(error);
+      // The request has logged its user out, so a login that follows is not a renewal.
+      const { user } = this.repository.settings;
+      if (loaded?.session && loaded.snapshot.principal(user) !== current.principal(user)) this.isRetired = true;
+      return undefined;
+    }
+  }
+
+  async touch(data: object): Promise<void> {
+    if (!this.stored || this.hasEnded) return;
+    await this.repository.touch(this.stored, data).catch((error: unknown) => this.noteEnded(error));
+  }
+
+  async end(reason: string): Promise<void> {
+    if (this.isRetired) return;
+    const { previous, rotated } = this.renewal ?? {};
+    const target = previous && rotated ? toStored(rotated, previous.snapshot) : (previous ?? this.stored);
+    if (target || !this.isNew) this.writeToken = await this.repository.end(target?.id ?? this.id, target, reason);
+    this.#retire();
+  }
+
+  /** Returns the stored user if `regenerate` must renew their session instead of ending it. */
+  renewableUser(): string | undefined {
+    if (this.isRetired || !this.stored?.session || !supportsRenewal(this.stored.session)) return undefined;
+    return this.stored.snapshot.principal(this.repository.settings.user);
+  }
+
+  async rotate(secret: CipherKey, principal: string): Promise<Session | undefined> {
+    const rotated = await rotate(this.repository.settings.client, secret, this.stored as Stored, principal);
+    if (rotated) this.#retire();
+    return rotated;
+  }
+
+  noteEnded(error: unknown): undefined {
+    if (!(error instanceof SessionEndedError)) throw error;
+    this.hasEnded = true;
+    return undefined;
+  }
+
+  async #saveFirst(current: Snapshot): Promise<Stored | undefined> {
+    const { repository, id, userAgent } = this;
+    if (this.renewal) return this.#finishRenewal(this.renewal.previous, this.renewal.rotated, current);
+    if (!this.isNew) throw new UsageError("load a session before you save it");
+    return repository.create(id, current, userAgent);
+  }
+
+  async #finishRenewal(previous: Stored, rotated: Session | undefined, current: Snapshot): Promise<Stored | undefined> {
+    const { client, user } = this.repository.settings;
+    const principal = current.principal(user);
+    if (rotated) {
+      const saved = await saveFirst(client, rotated, previous.snapshot, current, toLogin(principal, this.userAgent));
+      if (saved) this.renewal = undefined;
+      return saved && toStored(saved, current);
+    }
+    // A new session would carry the user past a logout. The renewal stays open, to discard later saves too.
+    if (principal === previous.snapshot.principal(user)) return undefined;
+    await this.repository.end(previous.id, previous, "logout");
+    const created = await this.repository.create(this.id, current, this.userAgent);
+    this.renewal = undefined;
+    return created;
+  }
+
+  #retire(): void {
+    this.isRetired = true;
+    this.hasEnded = true;
+    this.renewal = undefined;
+  }
+}

@@ -1,0 +1,110 @@
+// The client speaks HTTP/1.1 itself. With node:http, its requests were the largest part of an application's CPU time,
+// and undici does not support `100 Continue`, which makes the failover of writes safe.
+import net from "node:net";
+import tls from "node:tls";
+import { ResponseParser } from "./response-parser.js";
+
+/** All connections share it, because each read is parsed before the next one starts. */
+const READ_BUFFER = Buffer.alloc(64 * 1024);
+
+/** One request. It ends with either `onResponse` or `onError`. */
+export interface Exchange {
+  head: string;
+  body: string;
+  expectsContinue: boolean;
+  onConnection(connection: Connection): void;
+  /** From now on, the server may have the body. */
+  onSent(): void;
+  onResponse(status: number, text: string): void;
+  /** `wasStale` is true if the server had closed the idle connection. */
+  onError(cause: NodeJS.ErrnoException, wasStale: boolean): void;
+}
+
+export interface ConnectionOwner {
+  onIdle(connection: Connection): void;
+  onClosed(connection: Connection): void;
+}
+
+export function connectionError(code: "ECONNRESET" | "ECONNABORTED"): NodeJS.ErrnoException {
+  return Object.assign(new Error("the connection was closed"), { code });
+}
+
+/** Carries one request at a time. Anything unexpected closes it, so that no request gets another's response. */
+export class Connection {
+  /** When the last response arrived, or `undefined` before the first. */
+  idleSince: number | undefined;
+  readonly #socket: net.Socket;
+  readonly #owner: ConnectionOwner;
+  #exchange: Exchange | undefined;
+  #parser: ResponseParser | undefined;
+  #isSent = false;
+  #isClosed = false;
+
+  constructor(url: URL, ca: string | Buffer | undefined, owner: ConnectionOwner) {
+    const isTls = url.protocol === "https:";
+    const host = url.hostname.replace(/^\[|\]$/g, "");
+    const callback = (length: number): boolean => {
+      this.#receive(READ_BUFFER.subarray(0, length));
+      return true;
+    };
+    const options = { host, port: Number(url.port || (isTls ? 443 : 80)), onread: { buffer: READ_BUFFER, callback } };
+    this.#owner = owner;
+    this.#socket = isTls
+      ? tls.connect({ ...options, ca, servername: net.isIP(host) ? undefined : host })
+      : net.connect(options);
+    // A request's timer keeps the process alive.
+    this.#socket.setNoDelay().unref();
+    this.#socket.on("error", (error) => this.close(error));
+    this.#socket.on("end", () => {
+      if (this.#exchange && this.#parser?.endsAtClose) this.#complete(this.#exchange, this.#parser);
+      else this.close(connectionError("ECONNRESET"));
+    });
+  }
+
+  send(exchange: Exchange): void {
+    this.#exchange = exchange;
+    this.#isSent = false;
+    exchange.onConnection(this);
+    if (exchange.expectsContinue) this.#socket.write(exchange.head);
+    else this.#sendBody(exchange, exchange.head + exchange.body);
+  }
+
+  close(cause = connectionError("ECONNABORTED")): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#socket.destroy();
+    const wasReset = cause.code === "ECONNRESET" || cause.code === "EPIPE";
+    const hasResponse = (this.#parser?.status ?? 0) >= 200;
+    this.#exchange?.onError(cause, wasReset && this.idleSince !== undefined && !hasResponse);
+    this.#exchange = undefined;
+    this.#owner.onClosed(this);
+  }
+
+  #sendBody(exchange: Exchange, text: string): void {
+    this.#isSent = true;
+    exchange.onSent();
+    this.#socket.write(text);
+  }
+
+  #receive(data: Buffer): void {
+    const exchange = this.#exchange;
+    this.#parser ??= new ResponseParser();
+    try {
+      if (!exchange) this.close();
+      else if (this.#parser.push(data)) this.#complete(exchange, this.#parser);
+      else if (this.#parser.hasContinue && !this.#isSent) this.#sendBody(exchange, exchange.body);
+    } catch (error) {
+      this.close(error as Error);
+    }
+  }
+
+  #complete(exchange: Exchange, response: ResponseParser): void {
+    exchange.onResponse(response.status, response.text);
+    this.#exchange = undefined;
+    this.#parser = undefined;
+    this.idleSince = performance.now();
+    // After an early rejection, the body is still outstanding.
+    if (response.isReusable && this.#isSent && this.#socket.writableLength === 0) this.#owner.onIdle(this);
+    else this.close();
+  }
+}

@@ -1,0 +1,79 @@
+// The store for @fastify/session, whose interface changed in version 11.2.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import cookie from "@fastify/cookie";
+import current from "@fastify/session";
+import fastify from "fastify";
+import earlier from "fastify-session-11.1";
+import { SojournStore } from "sojourn-client/fastify";
+import { Browser, browserWith, handlers } from "./site.mjs";
+import { eu, partitioned, uniqueName, us } from "./support.mjs";
+
+function start(t, plugin, client) {
+  const app = fastify({ forceCloseConnections: true }).register(cookie);
+  app.register(plugin, {
+    store: new SojournStore({ client }),
+    secret: "s".repeat(32),
+    cookie: { secure: false, maxAge: 3_600_000 },
+  });
+  app.get("/:handler", async (request) => JSON.stringify((await handlers[request.params.handler](request)) ?? null));
+  t.after(() => app.close());
+  return app.listen({ host: "127.0.0.1", port: 0 });
+}
+
+async function read(browser, url) {
+  const { __fastifySessionMetadata: _, ...fields } = await browser.clone().read(url);
+  return fields;
+}
+
+const logIn = (user) => async (request) => {
+  await request.session.regenerate(["cart"]);
+  request.session.user = user;
+};
+
+for (const [version, plugin] of Object.entries({ 11.1: earlier, 11.2: current })) {
+  test(`${version}: logins, parallel writes and global logout`, async (t) => {
+    const url = await start(t, plugin, eu);
+    const user = uniqueName();
+    const browser = await browserWith(url, { cart: 1, dropped: 1 });
+    const fixed = browser.clone();
+    await browser.visit(url, logIn("previous"));
+    await browser.visit(url, logIn(user));
+    const requests = await Promise.all([browser.begin(url), browser.begin(url)]);
+    await Promise.all([requests[0]({ id: 1 }), requests[1]({ b: 2 })]);
+    assert.deepEqual(await read(browser, url), { user, cart: 1, id: 1, b: 2 });
+    assert.equal((await read(fixed, url)).user, undefined);
+    await eu.endAllSessions(user);
+    assert.deepEqual(await read(browser, url), {});
+  });
+
+  test(`${version}: a stale save undoes no logout, and does not reach the next user`, async (t) => {
+    const url = await start(t, plugin, eu);
+    for (const [handler, expected] of [
+      [({ session }) => session.destroy(), {}],
+      [({ session }) => void delete session.user, {}],
+      [logIn("bob"), { user: "bob" }],
+    ]) {
+      const browser = await browserWith(url, { user: "ada" });
+      const finish = await browser.clone().begin(url);
+      await browser.visit(url, handler);
+      await finish({ mfa: true });
+      assert.deepEqual(await read(browser, url), expected);
+    }
+  });
+}
+
+test("during a partition, an unknown cookie can log in, and a concurrent regenerate gains no login", async (t) => {
+  const site = { eu: await start(t, current, eu), us: await start(t, current, us) };
+  const browser = await browserWith(site.eu, { cart: 1 });
+  const copy = browser.clone();
+  await partitioned(async () => {
+    await browser.visit(site.eu, logIn("ada"));
+    await copy.visit(site.us, ({ session }) => session.regenerate());
+    const stranger = new Browser();
+    await stranger.visit(site.us, logIn("bob"));
+    await stranger.visit(site.eu, logIn("carol"));
+    assert.deepEqual(await read(stranger, site.eu), { user: "carol" });
+  });
+  assert.deepEqual(await read(copy, site.us), {});
+});
