@@ -10,8 +10,6 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use std::slice;
-
 use sojourn_config::WriteAfterDeleteRule;
 
 use super::id_format::{
@@ -26,8 +24,8 @@ const LIBRARY_DETECTION_SCAN_BYTES_MAX: usize = 1024;
 /// the key's value is not inspected to detect which session library wrote it.
 const TRAILING_SESSION_ID_LEN_MIN: usize = 24;
 
-const EXPRESS_KEY_PREFIX: &[u8] = b"sess:";
-const SPRING_KEY_PREFIX: &[u8] = b"spring:session:sessions:";
+pub(super) const EXPRESS_KEY_PREFIX: &[u8] = b"sess:";
+pub(super) const FLASK_KEY_PREFIX: &[u8] = b"session:";
 
 /// A web session library whose Redis keys Sojourn recognizes without configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +88,7 @@ fn detect_by_prefix(name: &[u8]) -> Option<SessionLibrary> {
         |prefix: &[u8], is_valid_id: fn(&[u8]) -> bool| name.strip_prefix(prefix).is_some_and(is_valid_id);
     if has_format(EXPRESS_KEY_PREFIX, |id| has_id_format(id, 32, is_base64url)) {
         Some(SessionLibrary::Express)
-    } else if has_format(b"session:", |id| {
+    } else if has_format(FLASK_KEY_PREFIX, |id| {
         has_id_format(id, 43, is_base64url) || has_id_format(id, 32, is_base64url)
     }) {
         Some(SessionLibrary::Flask)
@@ -177,7 +175,7 @@ fn is_laravel_key(name: &[u8]) -> bool {
 
 /// Identifies a session library by the structure of the JSON value that it writes, regardless of the key's
 /// prefix.
-fn detect_by_json_structure(name: &[u8], value: &[u8]) -> Option<SessionLibrary> {
+pub(super) fn detect_by_json_structure(name: &[u8], value: &[u8]) -> Option<SessionLibrary> {
     if !value.starts_with(b"{") {
         return None;
     }
@@ -229,47 +227,4 @@ fn is_session_from_better_auth_library(name: &[u8], value: &[u8]) -> bool {
     session
         .windows(TOKEN_MEMBER_PREFIX.len() + TOKEN_LEN)
         .any(|window| window.strip_prefix(TOKEN_MEMBER_PREFIX) == Some(token))
-}
-
-/// The field paths at which Express, Django and Spring Security store the logged-in user in a session.
-pub(super) struct FrameworkUserIdPaths {
-    /// Passport's path, and then the members that applications without Passport commonly use.
-    express_user_paths: [Vec<String>; 5],
-    django_user_path: Vec<String>,
-    spring_security_user_path: Vec<String>,
-}
-
-impl FrameworkUserIdPaths {
-    pub(super) fn new() -> Self {
-        let path = |parts: &[&str]| parts.iter().map(|part| (*part).to_owned()).collect();
-        Self {
-            express_user_paths: [
-                path(&["passport", "user"]),
-                path(&["passport", "user", "id"]),
-                path(&["user", "id"]),
-                path(&["user"]),
-                path(&["userId"]),
-            ],
-            django_user_path: path(&["_auth_user_id"]),
-            spring_security_user_path: path(&[
-                "sessionAttr:SPRING_SECURITY_CONTEXT",
-                "authentication",
-                "principal",
-            ]),
-        }
-    }
-
-    pub(super) fn user_id_paths_for_key(&self, name: &[u8], value: &[u8]) -> &[Vec<String>] {
-        match SessionLibrary::detect(name, value) {
-            Some(SessionLibrary::Express) => &self.express_user_paths,
-            Some(SessionLibrary::Django) => slice::from_ref(&self.django_user_path),
-            Some(SessionLibrary::Spring) => slice::from_ref(&self.spring_security_user_path),
-            // A default prefix is enough here, because extracting a user never discards a write. A global
-            // logout must also find sessions with custom IDs.
-            _ if name.starts_with(EXPRESS_KEY_PREFIX) => &self.express_user_paths,
-            _ if name.starts_with(b":1:django.contrib.sessions.") => slice::from_ref(&self.django_user_path),
-            _ if name.starts_with(SPRING_KEY_PREFIX) => slice::from_ref(&self.spring_security_user_path),
-            _ => &[],
-        }
-    }
 }

@@ -11,12 +11,14 @@ mod families;
 mod id_format;
 #[cfg(test)]
 mod tests;
+mod user_paths;
 
 pub(crate) use self::families::KeyPrefixCounter;
 
 use sojourn_config::{RedisKeyPrefixConfig, WriteAfterDeleteRule};
 
-use self::builtin::{FrameworkUserIdPaths, SessionLibrary};
+use self::builtin::SessionLibrary;
+use self::user_paths::FrameworkUserIdPaths;
 
 /// The settings that apply to each Redis key, such as whether it can be written again after a delete. They
 /// come from the `[[redis.prefix]]` configuration sections, with built-in defaults for well-known session
@@ -127,6 +129,18 @@ impl<T> SettingByKeyPrefix<T> {
     }
 }
 
+/// Splits a configured path into field names. `\.` is a dot within a name, as Devise's names have.
 fn split_dotted_path(dotted: &str) -> Vec<String> {
-    dotted.split('.').filter(|part| !part.is_empty()).map(str::to_owned).collect()
+    let mut names: Vec<String> = Vec::new();
+    for part in dotted.split('.') {
+        match names.last_mut() {
+            Some(name) if name.ends_with('\\') => {
+                name.pop();
+                name.extend([".", part]);
+            }
+            _ => names.push(part.to_owned()),
+        }
+    }
+    names.retain(|name| !name.is_empty());
+    names
 }

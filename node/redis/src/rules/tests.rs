@@ -187,6 +187,12 @@ fn finds_principal_path_by_key_format_signature_or_default_prefix() {
 }
 
 #[test]
+fn a_backslash_escapes_a_dot_in_a_path() {
+    assert_eq!(split_dotted_path(r"warden\.user\.admin\.key.id"), ["warden.user.admin.key", "id"]);
+    assert_eq!(split_dotted_path(r"App\User..id"), [r"App\User", "id"]);
+}
+
+#[test]
 fn a_prefix_is_fully_listed_only_if_no_earlier_prefix_opts_out() {
     let rules = KeyPrefixRules::new(&[
         prefix_config("sess:admin:"),

@@ -1,0 +1,71 @@
+//! Where well-known authentication libraries store the logged-in user in a session.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
+
+use super::builtin::{EXPRESS_KEY_PREFIX, FLASK_KEY_PREFIX, SessionLibrary, detect_by_json_structure};
+use super::id_format::is_uuid;
+
+/// The members that identify a user object in an Express session, in order of preference.
+const EXPRESS_ID_MEMBERS: [&str; 5] = ["id", "_id", "sub", "nameID", "email"];
+/// `SessionGuard::getName()` for the guard `web`, which ends with the SHA-1 hash of the class name. Other guards,
+/// like other Devise scopes, number their users separately, so their IDs must not be mixed with these.
+const LARAVEL_USER_FIELD: &str = "login_web_59ba36addc2b2f9401580f014c7f58ea4e30989d";
+/// `Warden::SessionSerializer#key_for` for the scope `user`.
+const DEVISE_USER_FIELD: &str = "warden.user.user.key";
+
+/// Each library's paths to the user, in order of preference.
+pub(super) struct FrameworkUserIdPaths {
+    devise: Vec<Vec<String>>,
+    django: Vec<Vec<String>>,
+    express: Vec<Vec<String>>,
+    flask_login: Vec<Vec<String>>,
+    laravel: Vec<Vec<String>>,
+    spring_security: Vec<Vec<String>>,
+}
+
+impl FrameworkUserIdPaths {
+    pub(super) fn new() -> Self {
+        let path = |parts: &[&str]| -> Vec<String> { parts.iter().map(|part| (*part).to_owned()).collect() };
+        // A path to an object yields its `username`. Stored Passport sessions are listed under that name, so it
+        // must keep its precedence there.
+        let mut express = vec![path(&["passport", "user"])];
+        express.extend(EXPRESS_ID_MEMBERS.map(|member| path(&["passport", "user", member])));
+        express.extend(EXPRESS_ID_MEMBERS.map(|member| path(&["user", member])));
+        express.extend([path(&["user"]), path(&["userId"])]);
+        Self {
+            devise: vec![path(&[DEVISE_USER_FIELD])],
+            django: vec![path(&["_auth_user_id"])],
+            express,
+            flask_login: vec![path(&["_user_id"])],
+            laravel: vec![path(&[LARAVEL_USER_FIELD])],
+            spring_security: vec![path(&[
+                "sessionAttr:SPRING_SECURITY_CONTEXT",
+                "authentication",
+                "principal",
+            ])],
+        }
+    }
+
+    pub(super) fn user_id_paths_for_key(&self, name: &[u8], value: &[u8]) -> &[Vec<String>] {
+        match SessionLibrary::detect(name, value) {
+            Some(SessionLibrary::Express) => &self.express,
+            // With the prefix `session:`, an Express key looks like one of Flask-Session.
+            Some(SessionLibrary::Flask) => match detect_by_json_structure(name, value) {
+                Some(SessionLibrary::Express) => &self.express,
+                _ => &self.flask_login,
+            },
+            Some(SessionLibrary::Django) => &self.django,
+            Some(SessionLibrary::Laravel) => &self.laravel,
+            Some(SessionLibrary::Rack) => &self.devise,
+            Some(SessionLibrary::Spring) => &self.spring_security,
+            // A default prefix is enough here, because extracting a user never discards a write. A global
+            // logout must also find sessions with custom IDs.
+            _ if name.starts_with(EXPRESS_KEY_PREFIX) => &self.express,
+            _ if name.starts_with(b":1:django.contrib.sessions.") => &self.django,
+            _ if name.starts_with(b"spring:session:sessions:") => &self.spring_security,
+            // Flask-Session up to 0.5.
+            _ if name.strip_prefix(FLASK_KEY_PREFIX).is_some_and(is_uuid) => &self.flask_login,
+            _ => &[],
+        }
+    }
+}
