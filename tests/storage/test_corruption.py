@@ -4,17 +4,18 @@ import itertools
 import json
 import random
 import re
+import secrets
 import shutil
 
 import pytest
 
 from tests.faults.rows import FAIL_CLOSED
 from tests.storage.sessions import Sessions
-from tests.support.cluster import Cluster
+from tests.support.cluster import NAMESPACE, Cluster
 from tests.support.polling import wait_until
 from tests.support.processes import run
 from tests.support.resp import Error
-from tests.support.web import fetch
+from tests.support.web import call_api, fetch
 
 # With such a short log, most sessions are only in the database.
 CONFIG = "engine.log_disk_bytes_max = 262144\nengine.checkpoint_interval_ms = 200\n"
@@ -223,3 +224,27 @@ def test_logout_of_a_corrupt_record_needs_no_other_replica(stack, binaries, tmp_
     cluster.settle()
     for each in cluster.nodes:
         sessions.wait_until_served(each)
+
+
+def test_revoke_of_a_corrupt_record_needs_no_other_replica(stack, binaries, tmp_path):
+    cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=1, us=1)).start(CONFIG)
+    node, other = cluster.nodes
+
+    def reason(at, session_id):
+        request = {"namespace": NAMESPACE, "sessionId": session_id}
+        response = call_api(at.api_port, cluster.api_key, "sojourn.session.v1.SessionService/Get", request)
+        return response.headers["Sojourn-Reason"]
+
+    values = ({"setAttributes": {"cart": {"text": secrets.token_hex(600)}}} for _ in range(600))
+    ids = [cluster.call("eu", "Create", changes=changes)["sessionId"] for changes in values]
+    cluster.settle()
+    other.stop()
+    node.stop()
+    corrupt_full_segments(node, [OFFSET_IN_VALUES] * 10)
+    node.restart()
+    lost = next(each for each in ids if reason(node, each) == "SESSION_INCOMPLETE")
+    cluster.call("eu", "Revoke", sessionId=lost, reason="logout")
+    assert reason(node, lost) == "SESSION_REVOKED"
+    other.start(binaries)
+    cluster.settle()
+    assert reason(other, lost) == "SESSION_REVOKED"

@@ -14,7 +14,8 @@ use sojourn_service::access::AccessControl;
 use sojourn_service::coordinator::{AttemptError, LiveSessionRecord, RequestCoordinator};
 use sojourn_service::readiness::ReadinessMonitor;
 use sojourn_service::service::{
-    BatchRead, RequestPermit, RequestSource, RequestWaitReason, SessionRequest, SessionRequestService,
+    BatchRead, IdOptions, RequestPermit, RequestSource, RequestWaitReason, SessionRequest,
+    SessionRequestService,
 };
 use tracing::Span;
 
@@ -49,7 +50,7 @@ pub(super) enum FirstAttemptOutcome<R> {
 /// A request that could not complete synchronously.
 #[allow(clippy::large_enum_variant, reason = "it moves into a boxed future")]
 pub(super) enum PendingRequest {
-    SingleSession(SessionRequest, RequestWaitReason),
+    SingleSession(SessionRequest, IdOptions, RequestWaitReason),
     BatchRead(BatchRead),
 }
 
@@ -81,6 +82,7 @@ impl RequestHandler {
         origin: RequestSource,
         encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8], &Key) -> Result<R, DecodeError>,
     ) -> FirstAttemptOutcome<R> {
+        let id_options = IdOptions::from_call(&call);
         let request = match convert::decode_request(call, origin) {
             DecodedRequest::SingleSession(request) => request,
             DecodedRequest::BatchRead(batch) => {
@@ -96,9 +98,9 @@ impl RequestHandler {
             Err(AttemptError::Failed(failure)) => {
                 FirstAttemptOutcome::CompletedWithReply(convert::error_reply(failure))
             }
-            Err(AttemptError::MustWait(wait)) => {
-                FirstAttemptOutcome::NeedsAsyncCompletion(PendingRequest::SingleSession(request, wait))
-            }
+            Err(AttemptError::MustWait(wait)) => FirstAttemptOutcome::NeedsAsyncCompletion(
+                PendingRequest::SingleSession(request, id_options, wait),
+            ),
         }
     }
 
@@ -110,9 +112,9 @@ impl RequestHandler {
         timeout: Option<Duration>,
     ) -> Reply {
         let reply = match pending {
-            PendingRequest::SingleSession(request, wait) => self
+            PendingRequest::SingleSession(request, id_options, wait) => self
                 .request_service
-                .resume_request(permit, request, wait, timeout)
+                .resume_request_with(permit, request, id_options, wait, timeout)
                 .await
                 .map(convert::encode_reply),
             PendingRequest::BatchRead(batch) => {

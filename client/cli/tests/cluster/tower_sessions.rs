@@ -369,13 +369,13 @@ async fn oversized_value_error_differs_from_unavailable_store() {
     let (app, _) = build_shop_app(&cluster.client("eu").await);
     let mut browser = Browser::default();
     for (steps, status) in [
-        ("/store:a:70000", StatusCode::PAYLOAD_TOO_LARGE),
+        ("/store:a:270000", StatusCode::PAYLOAD_TOO_LARGE),
         ("/set:a:1", StatusCode::OK),
-        ("/store:a:70000", StatusCode::PAYLOAD_TOO_LARGE),
+        ("/store:a:270000", StatusCode::PAYLOAD_TOO_LARGE),
     ] {
         let response = browser.visit(&app, steps).await;
         assert_eq!(response.status, status, "{}", response.body);
-        assert_eq!(response.body.contains("at most 65536"), status != StatusCode::OK, "{}", response.body);
+        assert_eq!(response.body.contains("at most 262144"), status != StatusCode::OK, "{}", response.body);
     }
     assert_eq!(visit_ok(&mut browser, &app, "/get:a").await, "1");
 }

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
-use sojourn_service::service::RequestSource;
 use sojourn_service::service::forward::{decode, encode};
+use sojourn_service::service::{IdOptions, RequestSource};
 
 use super::{DecodedRequest, decode_request, encode_reply, take_method_and_namespace};
 
@@ -73,6 +73,8 @@ fn sample_requests() -> [Call; 7] {
             options: options(0, 0),
             clamp_timeouts: true,
             open_ended: true,
+            switched_at_ms: 3,
+            short_id: true,
         }),
         Call::Update(pb::UpdateRequest {
             namespace: namespace(),
@@ -103,6 +105,7 @@ fn sample_requests() -> [Call; 7] {
             return_session: true,
             options: options(3, 1),
             end_if_replaced: true,
+            short_id: true,
         }),
         Call::Revoke(pb::RevokeRequest {
             namespace: namespace(),
@@ -129,7 +132,14 @@ fn forwarded_request_equals_original() {
             panic!("expected a batch")
         };
         let Ok(operation) = &decoded.operation else { panic!("malformed: {call:?}") };
-        assert_eq!(encode::encode_request(&namespace, &decoded.session_id, operation), call);
+        assert_eq!(
+            IdOptions::from_call(&call).add_to(encode::encode_request(
+                &namespace,
+                &decoded.session_id,
+                operation
+            )),
+            call
+        );
     }
 }
 

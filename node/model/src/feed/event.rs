@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::session::{
     AuthState, Dot, LiveSessionBody, Members, Register, Session, SessionFieldName, SessionState, Value,
 };
+use crate::step::adoption::PREVIOUS_STORE;
 
 /// A change feed event: what one write did to a session, and when.
 #[derive(Clone, PartialEq, Eq)]
@@ -81,10 +82,12 @@ pub fn derive_event(fragment: &Session, dot: Dot) -> Option<WriteEvent> {
         SessionState::Live(body) if body.lapsed.is_some() || fragment.is_pruning_fragment() => return None,
         SessionState::Live(body) => body,
     };
-    let (mut changed, hlc) = extract_changes(body, dot);
+    let is_creation = fragment.complete && !is_change_of_owner(fragment, dot);
+    let (mut changed, hlc) =
+        extract_changes(body, |it| it == dot || is_creation && it.origin == PREVIOUS_STORE);
     if is_change_of_owner(fragment, dot) {
         omit_inherited_entries(&mut changed, body, dot);
-    } else if fragment.complete {
+    } else if is_creation {
         let at_ms = fragment.birth.created.wall_ms();
         return Some(WriteEvent { at_ms, happened: WriteEventKind::Created(changed) });
     }
@@ -131,18 +134,18 @@ fn omit_inherited_entries(changed: &mut ContentChanges, body: &LiveSessionBody, 
     });
 }
 
-/// Returns the changes in `body` that the write with the ID `dot` made, and the write's hybrid logical clock
+/// Returns the changes in `body` whose write IDs satisfy `is_included`, and their newest hybrid logical clock
 /// timestamp. The timestamp is 0 if none of the changes stores one.
-fn extract_changes(body: &LiveSessionBody, dot: Dot) -> (ContentChanges, u64) {
+fn extract_changes(body: &LiveSessionBody, is_included: impl Fn(Dot) -> bool) -> (ContentChanges, u64) {
     let mut changed = ContentChanges::default();
     let mut newest_hlc = 0;
     for (name, register) in &body.attributes {
-        if let Some((hlc, value)) = find_write(register, dot) {
+        if let Some((hlc, value)) = find_write(register, &is_included) {
             newest_hlc = newest_hlc.max(hlc);
             changed.attributes.push((name.clone(), value));
         }
     }
-    if let Some((hlc, login)) = find_write(&body.auth, dot) {
+    if let Some((hlc, login)) = find_write(&body.auth, &is_included) {
         newest_hlc = newest_hlc.max(hlc);
         changed.login = Some(login.unwrap_or_default());
     }
@@ -151,9 +154,12 @@ fn extract_changes(body: &LiveSessionBody, dot: Dot) -> (ContentChanges, u64) {
     (changed, newest_hlc)
 }
 
-/// Returns the timestamp and value of the write with the ID `dot`, if the register contains that write.
-fn find_write<T: Clone>(register: &Register<T>, dot: Dot) -> Option<(u64, Option<T>)> {
-    let write = register.writes().iter().find(|write| write.dot == dot)?;
+/// Returns the timestamp and value of the register's write whose ID satisfies `is_included`.
+fn find_write<T: Clone>(
+    register: &Register<T>,
+    is_included: impl Fn(Dot) -> bool,
+) -> Option<(u64, Option<T>)> {
+    let write = register.writes().iter().find(|write| is_included(write.dot))?;
     Some((write.hlc, write.value.clone()))
 }
 

@@ -16,7 +16,7 @@ pub struct SessionLimits {
     pub attributes_max: usize,
     /// The maximum length of an attribute, counter or set name, in bytes. Default: 128.
     pub name_bytes_max: usize,
-    /// The maximum size of an attribute value. Default: 64 KiB.
+    /// The maximum size of an attribute value. Default: 256 KiB.
     pub value_bytes_max: usize,
     /// The maximum size of an encoded session, including its metadata. Default: 256 KiB.
     pub session_bytes_max: usize,
@@ -53,7 +53,7 @@ impl Default for SessionLimits {
         Self {
             attributes_max: 256,
             name_bytes_max: 128,
-            value_bytes_max: 64 << 10,
+            value_bytes_max: 256 << 10,
             session_bytes_max: 256 << 10,
             counters_max: 64,
             sets_max: 64,
@@ -158,12 +158,14 @@ impl SessionLimits {
         }
         for (field, bytes) in [
             ("name_bytes_max", self.name_bytes_max),
-            ("value_bytes_max", self.value_bytes_max),
             ("member_bytes_max", self.member_bytes_max),
             ("auth_bytes_max", self.auth_bytes_max),
         ] {
             check_range(field, bytes as u64, 1, session_bytes)?;
         }
+        // The default must stay valid in a configuration that lowers only the session's size.
+        let value_bytes_max = session_bytes.max(Self::default().value_bytes_max as u64);
+        check_range("value_bytes_max", self.value_bytes_max as u64, 1, value_bytes_max)?;
         self.validate_timeouts()
     }
 

@@ -18,11 +18,11 @@ use crate::command::{
 use crate::validate::limits::{
     check_change_sizes, check_create_timeouts, check_grace_period, check_login_size,
 };
-#[doc(hidden)]
-pub use identity::WriteFormat;
 use import::import_session;
 pub use overwrite::{AttributeOverwriteOutcome, overwritten_attributes, try_overwrite_attributes};
 pub use redis_key::REDIS_DELETE_REASON;
+#[doc(hidden)]
+pub use {adoption::build_adopted_session, identity::WriteFormat};
 
 #[doc(hidden)]
 pub use crate::compat::step::*;
@@ -466,6 +466,7 @@ fn apply_set_change(
     }
 }
 
+pub(crate) mod adoption;
 pub(crate) mod error;
 mod identity;
 mod import;

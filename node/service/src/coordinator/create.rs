@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use sojourn_model::command::{Command, Create};
+use sojourn_model::session::SessionLimits;
 use sojourn_model::session::retention::UNLIMITED_TIMEOUT_MS;
 
 use super::principals::check_device_name;
@@ -32,6 +33,26 @@ pub struct CreateSessionRequest {
     pub options: WriteOptions,
 }
 
+impl CreateSessionRequest {
+    /// Returns the command, with the timeouts that `limits` give the session.
+    pub(super) fn to_command(&self, namespace: &str, limits: &SessionLimits) -> Create {
+        let mut create = Create {
+            namespace: namespace.into(),
+            idle_timeout_ms: timeout_or_default(self.idle_timeout_ms, limits.idle_timeout_ms_default),
+            absolute_timeout_ms: timeout_or_default(
+                self.absolute_timeout_ms,
+                limits.absolute_timeout_ms_default,
+            ),
+            changes: self.changes.changes.clone(),
+        };
+        if self.clamp_timeouts {
+            create.idle_timeout_ms = limits.clamp_idle_timeout_ms(create.idle_timeout_ms);
+            create.absolute_timeout_ms = limits.clamp_absolute_timeout_ms(create.absolute_timeout_ms);
+        }
+        create
+    }
+}
+
 impl RequestCoordinator {
     pub(super) fn try_create_session<'a>(
         &self,
@@ -58,22 +79,10 @@ impl RequestCoordinator {
             .policy;
         let client_options = request.options.clone().with_policy_defaults(policy);
         let mut limits = policy.effective_limits(&self.session_limits);
-        let mut create = Create {
-            namespace: context.namespace.into(),
-            idle_timeout_ms: timeout_or_default(request.idle_timeout_ms, limits.idle_timeout_ms_default),
-            absolute_timeout_ms: timeout_or_default(
-                request.absolute_timeout_ms,
-                limits.absolute_timeout_ms_default,
-            ),
-            changes: request.changes.changes.clone(),
-        };
-        if request.clamp_timeouts {
-            create.idle_timeout_ms = limits.clamp_idle_timeout_ms(create.idle_timeout_ms);
-            create.absolute_timeout_ms = limits.clamp_absolute_timeout_ms(create.absolute_timeout_ms);
-        }
+        let mut create = request.to_command(context.namespace, &limits);
         if request.open_ended && policy.absolute_timeout_ms.is_none() && limits.allows_unlimited_lifetime() {
-            (create.absolute_timeout_ms, limits.absolute_timeout_ms_max) =
-                (UNLIMITED_TIMEOUT_MS, UNLIMITED_TIMEOUT_MS);
+            create.absolute_timeout_ms = UNLIMITED_TIMEOUT_MS;
+            limits.absolute_timeout_ms_max = UNLIMITED_TIMEOUT_MS;
         }
         let absolute_deadline_ms = self.engine.trusted_wall_ms()?.saturating_add(create.absolute_timeout_ms);
         check_device_name(&request.changes.device)?;

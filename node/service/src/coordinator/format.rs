@@ -16,7 +16,7 @@ impl RequestCoordinator {
             return Ok(());
         }
         Err(Failure::new(
-            Reason::NotReady,
+            Reason::UnsupportedRequest,
             format!("{feature} needs data format 10; upgrade all nodes first"),
         ))
     }

@@ -7,6 +7,7 @@
 //! production code.
 
 mod admission;
+mod adoption;
 mod attempt;
 mod causal_token;
 mod commit;
@@ -37,6 +38,7 @@ mod rotate;
 mod router;
 mod staleness;
 mod token_wait;
+mod unverified_revoke;
 mod update;
 mod validation;
 mod validity;

@@ -3,6 +3,7 @@
 use sojourn_base::status::Failure;
 use sojourn_model::session::DecodeError;
 
+use super::unverified_revoke::is_unverified;
 use super::write::WritePlan;
 use super::{
     AttemptError, AttemptResult, CreateSessionRequest, Deadline, LiveSessionRecord, ReadOptions, ReadResult,
@@ -101,14 +102,28 @@ impl RequestCoordinator {
     pub async fn resume_request(
         &self,
         context: RequestContext<'_>,
-        wait: WaitReason,
+        mut wait: WaitReason,
         deadline: Deadline,
     ) -> Result<OperationOutcome, Failure> {
-        let mut plan = None;
-        self.run_request_to_completion(wait, deadline, |progress| {
-            self.advance_request(context, &mut plan, progress, ReadResult::from_record)
-        })
-        .await
+        let mut revoke_request = match context.operation {
+            SessionOperation::Revoke(revoke) => Some(revoke),
+            _ => None,
+        };
+        loop {
+            let mut plan = None;
+            let outcome = self
+                .run_request_to_completion(wait, deadline, |progress| {
+                    self.advance_request(context, &mut plan, progress, ReadResult::from_record)
+                })
+                .await;
+            let (Err(failure), Some(revoke)) = (&outcome, revoke_request.take()) else { return outcome };
+            if !is_unverified(failure) {
+                return outcome;
+            }
+            Box::pin(self.end_unverified_session(context, revoke, deadline)).await?;
+            // The second run finds the tombstone, and waits for the requested replicas as any repeated logout does.
+            wait = WaitReason::AdmissionControl;
+        }
     }
 
     /// Runs a request until it completes or must wait. `plan` and `progress` contain the results of the

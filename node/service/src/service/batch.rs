@@ -9,7 +9,7 @@ use sojourn_base::telemetry::RequestMethod;
 use sojourn_replication::LookupMiss;
 
 use super::{
-    MalformedOperation, RequestPermit, RequestSource, RequestWaitReason, SessionRequest,
+    IdOptions, MalformedOperation, RequestPermit, RequestSource, RequestWaitReason, SessionRequest,
     SessionRequestService, SessionResponse,
 };
 use crate::access::Role;
@@ -97,6 +97,7 @@ impl SessionRequestService {
         self.dispatch_request(
             permit.namespace(),
             &mut request,
+            IdOptions::default(),
             RequestWaitReason::NeedsAsyncHandling,
             deadline,
         )
@@ -167,7 +168,7 @@ impl SessionRequestService {
             Err(AttemptError::Failed(failure)) => return Err(failure),
             Err(AttemptError::MustWait(wait)) => wait,
         };
-        self.dispatch_request(permit.namespace(), &mut request, wait, deadline).await
+        self.dispatch_request(permit.namespace(), &mut request, IdOptions::default(), wait, deadline).await
     }
 }
 

@@ -3,8 +3,11 @@
 use sojourn_base::status::Failure;
 use sojourn_model::session::ReplicaId;
 
-use super::{RequestSource, SessionRequestService, ids};
-use crate::coordinator::{CreateSessionRequest, PartitionLocation, RequestedSession, check_namespace};
+use super::dispatch::RoutedRequest;
+use super::{RequestSource, SessionRequestService, SessionResponse, ids};
+use crate::coordinator::{
+    CreateSessionRequest, Deadline, OperationOutcome, PartitionLocation, RequestedSession, check_namespace,
+};
 
 /// The maximum number of session IDs to generate in search of one that maps to a local partition. After that,
 /// the request is forwarded. Without a limit, the search would never end if this node lost its last
@@ -20,15 +23,14 @@ pub(super) enum CreateRoute {
 }
 
 impl SessionRequestService {
-    /// Decides which node creates a session. Validates `adopted_id`, a session ID that the client supplied,
+    /// Decides which node creates a session. Validates the session ID that the client supplied,
     /// or generates an ID if it is empty. Sets `create.is_new_id` if the ID is generated.
     pub(super) async fn route_create_request(
         &self,
-        namespace: &str,
-        adopted_id: &str,
+        route: RoutedRequest<'_>,
         create: &mut CreateSessionRequest,
-        source: RequestSource,
     ) -> Result<CreateRoute, Failure> {
+        let RoutedRequest { namespace, session_id: adopted_id, source, id_options } = route;
         check_namespace(namespace)?;
         if create.open_ended {
             return Err(Failure::invalid_field(
@@ -37,10 +39,17 @@ impl SessionRequestService {
             ));
         }
         create.is_new_id = adopted_id.is_empty();
+        if id_options.switched_at_ms != 0 {
+            if create.is_new_id {
+                return Err(Failure::invalid_field("switched_at_ms", "0 unless adopted_session_id is set"));
+            }
+            // An older node would ignore the field in a forwarded request, and create a new login.
+            self.coordinator.require_format_10("adopting a session")?;
+        }
         if create.is_new_id {
             let remote = || CreateRoute::Remote(self.coordinator.router.other_serving_nodes());
             return Ok(self
-                .generate_id_in_local_partition(namespace)
+                .generate_id_in_local_partition(namespace, id_options.is_short)
                 .map_or_else(remote, |(id, target)| CreateRoute::Local(id, target)));
         }
         ids::check_client_supplied_id(adopted_id, self.allows_client_supplied_ids(namespace, source).await?)?;
@@ -48,6 +57,28 @@ impl SessionRequestService {
         Ok(match self.coordinator.locate_partition(target.partition) {
             PartitionLocation::Here => CreateRoute::Local(adopted_id.to_owned(), target),
             PartitionLocation::There(replicas) => CreateRoute::Remote(replicas),
+        })
+    }
+
+    /// Adopts a session from the application's previous store, on a node that serves its partition.
+    pub(super) async fn adopt_session(
+        &self,
+        route: RoutedRequest<'_>,
+        target: RequestedSession,
+        create: &CreateSessionRequest,
+        deadline: Deadline,
+    ) -> Result<SessionResponse, Failure> {
+        let RoutedRequest { namespace, session_id, id_options, .. } = route;
+        let candidates = self.list_storage_keys_to_try(namespace, session_id).await?;
+        let (session_key, result) = self
+            .coordinator
+            .adopt_session(namespace, target, &candidates, create, id_options.switched_at_ms, deadline)
+            .await?;
+        Ok(SessionResponse {
+            outcome: OperationOutcome::Created(result),
+            session_key,
+            replica_id: self.replica_id(),
+            new_session_id: session_id.to_owned(),
         })
     }
 
@@ -68,13 +99,17 @@ impl SessionRequestService {
 
     /// Generates IDs until one maps to a partition that this node serves, so that the write does not have to
     /// be forwarded.
-    fn generate_id_in_local_partition(&self, namespace: &str) -> Option<(String, RequestedSession)> {
+    fn generate_id_in_local_partition(
+        &self,
+        namespace: &str,
+        is_short: bool,
+    ) -> Option<(String, RequestedSession)> {
         let router = &self.coordinator.router;
         if !router.serves_any_partition() {
             return None;
         }
-        // A public hash of the ID selects the partition, so this choice costs only a few of its 256 random bits.
-        let ids = std::iter::repeat_with(|| ids::generate_session_id(&self.coordinator.env.rng));
+        // A public hash of the ID selects the partition, so this choice costs only a few of its random bits.
+        let ids = std::iter::repeat_with(|| ids::generate_session_id(&self.coordinator.env.rng, is_short));
         let targets = ids.map(|id| {
             let target = self.key_and_partition_for_new_session(namespace, &id);
             (id, target)

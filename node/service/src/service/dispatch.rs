@@ -5,10 +5,21 @@ use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::session::SessionIdSecretHash;
 
 use super::create::CreateRoute;
-use super::{RequestSource, RequestWaitReason, SessionRequest, SessionRequestService, SessionResponse, ids};
+use super::{
+    IdOptions, RequestSource, RequestWaitReason, SessionRequest, SessionRequestService, SessionResponse, ids,
+};
 use crate::coordinator::{
     self, Deadline, PartitionLocation, RequestContext, RequestedSession, SessionOperation, check_namespace,
 };
+
+/// The parts of a request that stay the same while it is routed.
+#[derive(Clone, Copy)]
+pub(super) struct RoutedRequest<'a> {
+    pub(super) namespace: &'a str,
+    pub(super) session_id: &'a str,
+    pub(super) source: RequestSource,
+    pub(super) id_options: IdOptions,
+}
 
 impl SessionRequestService {
     /// Completes a request that could not be served without waiting.
@@ -20,6 +31,7 @@ impl SessionRequestService {
         &self,
         namespace: &str,
         request: &mut SessionRequest,
+        id_options: IdOptions,
         wait: RequestWaitReason,
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
@@ -32,7 +44,7 @@ impl SessionRequestService {
                 )
                 .await
             }
-            _ => Box::pin(self.route_request(namespace, request, deadline)).await,
+            _ => Box::pin(self.route_request(namespace, request, id_options, deadline)).await,
         }
     }
 
@@ -42,6 +54,7 @@ impl SessionRequestService {
         &self,
         namespace: &str,
         request: &mut SessionRequest,
+        mut id_options: IdOptions,
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
         // Other replicas may not know a write that this node has applied, so its retry must stay here.
@@ -58,32 +71,32 @@ impl SessionRequestService {
                 return Err(malformed.failure.clone());
             }
         };
+        // An older node would reject a short secret.
+        id_options.is_short = id_options.is_short && self.coordinator.select_format_10();
+        let route = RoutedRequest { namespace, session_id, source: *source, id_options };
         let router = &self.coordinator.router;
         let mut new_session = None;
         let (partition, location) = match operation {
-            SessionOperation::Create(create) => {
-                match self.route_create_request(namespace, session_id, create, *source).await? {
-                    CreateRoute::Local(id, target_session) => {
-                        new_session = Some((id, target_session));
-                        ((!create.is_new_id).then_some(target_session.partition), PartitionLocation::Here)
-                    }
-                    CreateRoute::Remote(replicas) => (None, PartitionLocation::There(replicas)),
+            SessionOperation::Create(create) => match self.route_create_request(route, create).await? {
+                CreateRoute::Local(id, target_session) => {
+                    new_session = Some((id, target_session));
+                    ((!create.is_new_id).then_some(target_session.partition), PartitionLocation::Here)
                 }
-            }
+                CreateRoute::Remote(replicas) => (None, PartitionLocation::There(replicas)),
+            },
             _ => {
                 let partition = self.locate_session(namespace, session_id)?.partition;
                 (Some(partition), router.locate_partition(partition))
             }
         };
         if let PartitionLocation::There(replicas) = location {
-            return self.forward_request(namespace, session_id, operation, replicas, *source, deadline).await;
+            return self.forward_request(route, operation, replicas, deadline).await;
         }
         if is_behind {
             // A generated ID can belong to any partition, so any serving node can take that request.
             let other_nodes = partition
                 .map_or_else(|| router.other_serving_nodes(), |partition| router.other_replicas(partition));
-            match self.forward_request(namespace, session_id, operation, other_nodes, *source, deadline).await
-            {
+            match self.forward_request(route, operation, other_nodes, deadline).await {
                 // No replica responded, for example because the whole region is starting. Wait to catch
                 // up, and run it here.
                 Err(failure) if failure.reason() == Reason::NoReplica && *source == RequestSource::Client => {
@@ -98,8 +111,11 @@ impl SessionRequestService {
                 response => return response,
             }
         }
-        match new_session {
-            Some((id, target_session)) => {
+        match (new_session, operation) {
+            (Some((_, target)), SessionOperation::Create(create)) if id_options.switched_at_ms != 0 => {
+                Box::pin(self.adopt_session(route, target, create, deadline)).await
+            }
+            (Some((id, target_session)), operation) => {
                 self.run_operation_with_new_session_id(
                     RequestContext { namespace, target_session, operation },
                     id,
@@ -107,45 +123,50 @@ impl SessionRequestService {
                 )
                 .await
             }
-            None => {
-                self.run_trying_each_id_hash_secret(namespace, session_id, operation, *source, deadline).await
-            }
+            (None, operation) => self.run_trying_each_id_hash_secret(route, operation, deadline).await,
         }
     }
 
-    /// Runs an operation on each record key that the session ID `id` may hash to, until the session is found.
+    /// Runs an operation on each record key that the session ID may hash to, until the session is found.
     /// An ID has several possible keys after the secret that hashes session IDs has been rotated.
     async fn run_trying_each_id_hash_secret(
         &self,
-        namespace: &str,
-        id: &str,
+        route: RoutedRequest<'_>,
         operation: &mut SessionOperation,
-        source: RequestSource,
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
-        let mut first_not_found = None;
-        for target in self.list_storage_keys_to_try(namespace, id).await? {
-            match self.run_operation_at_most_once(namespace, id, target, operation, source, deadline).await {
+        let targets = self.list_storage_keys_to_try(route.namespace, route.session_id).await?;
+        // A logout can succeed without a record, so its success does not show which key is the session's.
+        let needs_every_key = match (&*operation, &targets[..]) {
+            (SessionOperation::Revoke(_), [first, _, ..]) => {
+                matches!(self.coordinator.engine.read(first.key).await, Ok(None))
+            }
+            _ => false,
+        };
+        let mut result = None;
+        for target in targets {
+            match self.run_operation_at_most_once(route, target, operation, deadline).await {
                 // The lookup covered only this session key. Other nodes may store the session under the key
                 // from another secret.
                 Err(failure) if failure.reason() == Reason::SessionNotFound => {
-                    first_not_found.get_or_insert(failure);
+                    result.get_or_insert(Err(failure));
                 }
+                Ok(response) if needs_every_key => result = Some(Ok(response)),
                 response => return response,
             }
         }
-        Err(first_not_found.unwrap_or_else(Failure::not_found))
+        result.unwrap_or_else(|| Err(Failure::not_found()))
     }
 
     /// Runs an operation on this node. For a rotation, also generates the new session ID.
     pub(super) async fn run_operation_locally(
         &self,
-        namespace: &str,
-        id: &str,
+        route: RoutedRequest<'_>,
         target_session: RequestedSession,
         operation: &mut SessionOperation,
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
+        let RoutedRequest { namespace, session_id: id, id_options, .. } = route;
         let SessionOperation::Rotate(rotate) = operation else {
             return self
                 .run_on_coordinator(
@@ -158,20 +179,22 @@ impl SessionRequestService {
         let first_id = ids::parse_session_id(id)?.id_at_creation;
         let id_secret = self.session_id_hash_secrets.secret_for_key(&target_session.key, namespace, first_id);
         let rng = &self.coordinator.env.rng;
-        let secret = ids::generate_secret_for_rotated_id(
+        let mut secret = ids::generate_secret_for_rotated_id(
             id_secret,
             rng,
             namespace,
             id,
             &rotate.options.idempotency_key,
         )?;
+        let new_id = ids::format_rotated_id(
+            first_id,
+            if id_options.is_short { ids::shorten_secret(&mut secret) } else { &secret },
+        );
         rotate.new_id = SessionIdSecretHash::derive(id_secret, namespace, first_id, &secret);
         let revoke_if_replaced = rotate.revoke_if_old_id_presented;
 
         let context = RequestContext { namespace, target_session, operation };
-        let response = self
-            .run_operation_with_new_session_id(context, ids::format_rotated_id(first_id, &secret), deadline)
-            .await;
+        let response = self.run_operation_with_new_session_id(context, new_id, deadline).await;
         match response {
             Err(failure) if revoke_if_replaced => Err(self
                 .coordinator

@@ -12,6 +12,13 @@ use sojourn_model::session::secret::{
 /// The number of random bytes in a generated session ID. These 256 bits encode to 43 characters.
 const ID_RANDOM_BYTES: usize = 32;
 
+/// The length of a short ID. With the separator and a short secret it has 40 characters, which is all that Django's
+/// tables allow.
+const SHORT_ID_CHARACTERS: usize = 23;
+
+/// The number of random bytes in a short rotation secret, which encode to 16 characters. Its other bytes are zero.
+const SHORT_SECRET_BYTES: usize = 12;
+
 /// The maximum length of a session ID in bytes, excluding the secret that a rotation appends.
 const SESSION_ID_BYTES_MAX: usize = 256;
 
@@ -36,9 +43,13 @@ pub(super) struct ParsedSessionId<'a> {
 
 /// Generates a random session ID.
 #[must_use]
-pub(super) fn generate_session_id(rng: &SharedRng) -> String {
+pub(super) fn generate_session_id(rng: &SharedRng, is_short: bool) -> String {
     let bytes: [u8; ID_RANDOM_BYTES] = rng.with(|rng| rng.random());
-    URL_SAFE_NO_PAD.encode(bytes)
+    let mut id = URL_SAFE_NO_PAD.encode(bytes);
+    if is_short {
+        id.truncate(SHORT_ID_CHARACTERS);
+    }
+    id
 }
 
 /// Parses a session ID from a request. The error never contains the ID.
@@ -48,8 +59,13 @@ pub(super) fn parse_session_id(id: &str) -> Result<ParsedSessionId<'_>, Failure>
         return Ok(ParsedSessionId { id_at_creation: id, rotation_secret: None });
     };
     check_id_format("session_id", id_at_creation, 1)?;
-    let secret = URL_SAFE_NO_PAD.decode(secret).ok().and_then(|secret| secret.try_into().ok());
-    let allowed = "an ID that the cluster returned, with 22 base64url characters after the `~`";
+    let secret = URL_SAFE_NO_PAD.decode(secret).ok().and_then(|mut secret| {
+        if secret.len() == SHORT_SECRET_BYTES {
+            secret.resize(SESSION_ID_SECRET_BYTES, 0);
+        }
+        secret.try_into().ok()
+    });
+    let allowed = "an ID that the cluster returned, with 16 or 22 base64url characters after the `~`";
     let secret = secret.ok_or_else(|| Failure::invalid_field("session_id", allowed))?;
     Ok(ParsedSessionId { id_at_creation, rotation_secret: Some(secret) })
 }
@@ -61,8 +77,14 @@ pub fn is_well_formed_session_id(id: &str) -> bool {
 
 /// Builds the session ID that an ID rotation issues: `<original ID>~<secret in base64url>`.
 #[must_use]
-pub(super) fn format_rotated_id(original_id: &str, secret: &[u8; SESSION_ID_SECRET_BYTES]) -> String {
+pub(super) fn format_rotated_id(original_id: &str, secret: &[u8]) -> String {
     format!("{original_id}{ROTATED_ID_SEPARATOR}{}", URL_SAFE_NO_PAD.encode(secret))
+}
+
+/// Clears the bytes that a short ID omits, and returns the others.
+pub(super) fn shorten_secret(secret: &mut [u8; SESSION_ID_SECRET_BYTES]) -> &[u8] {
+    secret[SHORT_SECRET_BYTES..].fill(0);
+    &secret[..SHORT_SECRET_BYTES]
 }
 
 /// Generates the secret part of the new ID when a session's ID is rotated.
@@ -122,8 +144,8 @@ mod tests {
     #[test]
     fn generated_ids_are_valid_and_distinct() {
         let rng = SharedRng::from_seed(1);
-        let one = generate_session_id(&rng);
-        let two = generate_session_id(&rng);
+        let one = generate_session_id(&rng, false);
+        let two = generate_session_id(&rng, false);
         assert_eq!(one.len(), 43);
         assert_ne!(one, two);
         assert!(parse_session_id(&one).is_ok() && check_client_supplied_id(&one, true).is_ok());
@@ -131,7 +153,7 @@ mod tests {
 
     #[test]
     fn rotated_id_consists_of_first_id_and_secret() {
-        let first = generate_session_id(&SharedRng::from_seed(1));
+        let first = generate_session_id(&SharedRng::from_seed(1), false);
         let id = format_rotated_id(&first, &[0xfe; 16]);
         assert_eq!(id.len(), 66);
         let presented = parse_session_id(&id).unwrap_or_else(|_| panic!("refused"));

@@ -17,6 +17,7 @@ mod export;
 mod feed;
 mod format;
 pub mod forward;
+mod id_options;
 mod ids;
 pub mod keys;
 mod metrics;
@@ -36,6 +37,8 @@ pub use batch::BatchRead;
 pub use export::RecordExportService;
 pub use feed::ChangeFeedService;
 pub(crate) use forward::SessionIdCipher;
+#[doc(hidden)]
+pub use id_options::IdOptions;
 pub use ids::is_well_formed_session_id;
 pub use permit::RequestPermit;
 pub use protobuf::encode_session;

@@ -9,7 +9,9 @@ use sojourn_storage::engine::NamespaceUsage;
 
 use super::audit::is_audited;
 use super::permit::session_method;
-use super::{RequestPermit, RequestSource, SessionRequest, SessionRequestService, SessionResponse};
+use super::{
+    IdOptions, RequestPermit, RequestSource, SessionRequest, SessionRequestService, SessionResponse,
+};
 use crate::coordinator::{
     self, AttemptError, AttemptResult, Deadline, LiveSessionRecord, RequestContext, RequestedSession,
     SessionOperation,
@@ -81,7 +83,20 @@ impl SessionRequestService {
     pub async fn resume_request(
         &self,
         permit: &RequestPermit<'_>,
+        request: SessionRequest,
+        wait: RequestWaitReason,
+        timeout: Option<Duration>,
+    ) -> Result<SessionResponse, Failure> {
+        self.resume_request_with(permit, request, IdOptions::default(), wait, timeout).await
+    }
+
+    /// Unstable. Like [`Self::resume_request`], with the options of a request that issues an ID.
+    #[doc(hidden)]
+    pub async fn resume_request_with(
+        &self,
+        permit: &RequestPermit<'_>,
         mut request: SessionRequest,
+        id_options: IdOptions,
         wait: RequestWaitReason,
         timeout: Option<Duration>,
     ) -> Result<SessionResponse, Failure> {
@@ -103,7 +118,7 @@ impl SessionRequestService {
         let response = match self.choose_admission_mode(source, is_retry) {
             Ok(admission) => {
                 self.run_with_admission(permit, admission, timeout, |deadline| {
-                    self.dispatch_request(namespace, &mut request, wait, deadline)
+                    self.dispatch_request(namespace, &mut request, id_options, wait, deadline)
                 })
                 .await
             }

@@ -7,7 +7,7 @@ use sojourn_model::directory::Principal;
 use sojourn_model::directory::end_marker::EndMarker;
 use sojourn_model::directory::policy::history::POLICY_TIMEOUT_REASON;
 use sojourn_model::session::hlc::timestamp_from_wall_ms;
-use sojourn_model::session::{Key, Revocation, SessionValidity, SessionView, Stamp};
+use sojourn_model::session::{Key, Revocation, Session, SessionValidity, SessionView, Stamp};
 use sojourn_storage::engine::CommittedWrite;
 
 use super::{Ending, GLOBAL_LOGOUT_REASON};
@@ -73,18 +73,30 @@ impl RequestCoordinator {
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let session = SessionView::open(record, &self.decode_limits)?.without_content();
-        let stamp = Stamp {
+        self.merge_tombstone(key, &session, reason, ResolvedWriteOptions::default(), deadline).await
+    }
+
+    pub(in crate::coordinator) fn current_stamp(&self) -> Result<Stamp, Failure> {
+        Ok(Stamp {
             hlc: timestamp_from_wall_ms(self.engine.trusted_wall_ms()?),
             origin: self.engine.origin(),
-        };
+        })
+    }
+
+    pub(in crate::coordinator) async fn merge_tombstone(
+        &self,
+        key: Key,
+        session: &Session,
+        reason: &str,
+        options: ResolvedWriteOptions,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let stamp = self.current_stamp()?;
         // The engine assigns the sequence number.
         let tombstone = session.to_derived_tombstone(Revocation { stamp, seq: 1, reason: reason.into() });
         let target = self.session_target_from_key(key);
         let merge = Command::Merge(Box::new(tombstone));
-        match self
-            .write_without_validity_check(target, merge, ResolvedWriteOptions::default(), deadline)
-            .await
-        {
+        match self.write_without_validity_check(target, merge, options, deadline).await {
             Err(failure) if !matches!(failure.reason(), Reason::SessionRevoked | Reason::SessionNotFound) => {
                 Err(failure)
             }

@@ -27,6 +27,7 @@ pub fn encode_request(namespace: &str, session_id: &str, operation: &SessionOper
             options: Some(encode_write_options(&create.options)),
             clamp_timeouts: create.clamp_timeouts,
             open_ended: create.open_ended,
+            ..pb::CreateRequest::default()
         }),
         SessionOperation::Update(request) => {
             let update = request.requested_update();
@@ -62,6 +63,7 @@ pub fn encode_request(namespace: &str, session_id: &str, operation: &SessionOper
             return_session: rotate.return_session,
             options: Some(encode_write_options(&rotate.options)),
             end_if_replaced: rotate.revoke_if_old_id_presented,
+            ..pb::RotateRequest::default()
         }),
         SessionOperation::Revoke(revoke) => Call::Revoke(pb::RevokeRequest {
             namespace,

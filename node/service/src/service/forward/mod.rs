@@ -17,6 +17,7 @@ use tracing::Instrument;
 
 pub(crate) use id_cipher::SessionIdCipher;
 
+use super::dispatch::RoutedRequest;
 use super::{RequestSource, SessionRequestService, SessionResponse};
 use crate::coordinator::{Deadline, SessionOperation};
 
@@ -28,20 +29,19 @@ impl SessionRequestService {
     /// there is one.
     pub(super) async fn forward_request(
         &self,
-        namespace: &str,
-        session_id: &str,
+        route: RoutedRequest<'_>,
         operation: &SessionOperation,
         mut replicas: Vec<ReplicaId>,
-        source: RequestSource,
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
-        if source == RequestSource::Peer {
+        if route.source == RequestSource::Peer {
             let message =
                 "this replica is catching up, or the request was forwarded using a different layout version";
             return Err(Failure::new(Reason::NoReplica, message));
         }
         let send_to = |replica| {
-            let mut request = encode::encode_request(namespace, session_id, operation);
+            let mut request =
+                route.id_options.add_to(encode::encode_request(route.namespace, route.session_id, operation));
             let wait = deadline.remaining_wait_time(&*self.coordinator.env.clock);
             self.id_cipher.encrypt_request(&mut request);
             let pending = self.replication.forward(replica, request, wait);

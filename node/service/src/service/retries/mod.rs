@@ -25,7 +25,8 @@ use sojourn_replication::WriteClaimHandler;
 
 use self::detector::ClaimOutcome;
 pub(super) use self::detector::RetryDetector;
-use super::{RequestSource, SessionRequestService, SessionResponse};
+use super::dispatch::RoutedRequest;
+use super::{SessionRequestService, SessionResponse};
 use crate::coordinator::{Deadline, RequestedSession, SessionOperation, UpdateSessionRequest};
 
 impl SessionRequestService {
@@ -39,15 +40,14 @@ impl SessionRequestService {
     /// Runs an operation on this node, but without its changes if another replica has already applied them.
     pub(super) async fn run_operation_at_most_once(
         &self,
-        namespace: &str,
-        id: &str,
+        route: RoutedRequest<'_>,
         target: RequestedSession,
         operation: &mut SessionOperation,
-        source: RequestSource,
+
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
-        let run = |operation| self.run_operation_locally(namespace, id, target, operation, deadline);
-        let Some(write) = self.retry_detector.write_to_claim(target, operation, source) else {
+        let run = |operation| self.run_operation_locally(route, target, operation, deadline);
+        let Some(write) = self.retry_detector.write_to_claim(target, operation, route.source) else {
             return run(operation).await;
         };
         match (Box::pin(self.retry_detector.claim(&write, deadline)).await?, operation) {

@@ -33,6 +33,9 @@ impl EngineShared {
         }
         match partition.look_up_record(&key, loaded) {
             CacheLookup::Found(_) | CacheLookup::Absent => {}
+            // A tombstone wins over whatever the lost record contained.
+            CacheLookup::LostAwaitingRepair if matches!(command, Command::Merge(state) if state.body().is_none()) =>
+                {}
             // The lost record may have been a revoked session, whose ID must not be created again.
             CacheLookup::LostAwaitingRepair => {
                 return Err(EngineError::Refused(SessionCommandError::Partial));

@@ -1,0 +1,133 @@
+//! Adopts a session from the store that an application used before Sojourn.
+
+use bytes::Bytes;
+use sojourn_base::status::{Failure, Reason};
+use sojourn_model::command::Command;
+use sojourn_model::session::{Key, SessionView};
+use sojourn_model::step::{SessionCommandError, build_adopted_session};
+use sojourn_storage::engine::{Durability, EngineError};
+
+use super::endings::SESSION_LIMIT_REASON;
+use super::principals::{SessionListEntryId, check_device_name};
+use super::{
+    CreateSessionRequest, Deadline, OperationOutcome, ReadOptions, RequestContext, RequestCoordinator,
+    RequestedSession, ResolvedWriteOptions, SessionOperation, WaitReason, WriteResult, check_principal,
+};
+
+impl RequestCoordinator {
+    /// Stores the session unless a reachable replica has it, live or ended, and then reads it. `candidates` are the
+    /// session's possible keys while the ID key is being rotated, and `target` is the one for a new record.
+    pub(crate) async fn adopt_session(
+        &self,
+        namespace: &str,
+        target: RequestedSession,
+        candidates: &[RequestedSession],
+        request: &CreateSessionRequest,
+        switched_at_ms: u64,
+        deadline: Deadline,
+    ) -> Result<(Key, WriteResult), Failure> {
+        let existing = self.find_existing_record(candidates, deadline.fraction(2, &*self.env.clock)).await?;
+        if existing.is_none() {
+            self.store_adopted_session(namespace, target, request, switched_at_ms, deadline).await?;
+        }
+        let target_session = existing.unwrap_or(target);
+        let operation = &SessionOperation::Read(ReadOptions::default());
+        let context = RequestContext { namespace, target_session, operation };
+        let OperationOutcome::Read(read) =
+            self.resume_request(context, WaitReason::AdmissionControl, deadline).await?
+        else {
+            return Err(Failure::new(Reason::Internal, "unexpected response type"));
+        };
+        let result = WriteResult {
+            session: Some(read.session),
+            causal_token: read.causal_token,
+            ..WriteResult::default()
+        };
+        Ok((target_session.key, result))
+    }
+
+    async fn find_existing_record(
+        &self,
+        candidates: &[RequestedSession],
+        deadline: Deadline,
+    ) -> Result<Option<RequestedSession>, Failure> {
+        for &candidate in candidates {
+            // A failed lookup is harmless, because whatever an unreachable replica has wins over the adoption.
+            let _ = self.look_up_session_on_replicas(candidate, &[], deadline).await;
+            match self.engine.read(candidate.key).await {
+                Ok(None) => {}
+                Ok(Some(_)) | Err(EngineError::Refused(SessionCommandError::Partial)) => {
+                    return Ok(Some(candidate));
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Writes the session, or its tombstone if a logout covers it.
+    async fn store_adopted_session(
+        &self,
+        namespace: &str,
+        target: RequestedSession,
+        request: &CreateSessionRequest,
+        switched_at_ms: u64,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        check_device_name(&request.changes.device)?;
+        let effective = self.load_effective_policy(namespace).await?;
+        let limits = &effective.session_limits;
+        let now_ms = self.engine.trusted_wall_ms()?;
+        let session =
+            build_adopted_session(&request.to_command(namespace, limits), switched_at_ms, now_ms, limits)?;
+        if session.birth.absolute_deadline_ms <= now_ms {
+            return Err(Failure::not_found()
+                .with_metadata("adoption_ended_at_ms", session.birth.absolute_deadline_ms));
+        }
+        let record = session.encode();
+        let mut client_options = request.options.clone().with_policy_defaults(&effective.policy);
+        // The application deletes its copy next.
+        client_options.durability = Some(Durability::Synced);
+        let options = ResolvedWriteOptions {
+            client_options,
+            session_limits: Some(limits.clone()),
+            ..ResolvedWriteOptions::default()
+        };
+        let command = Command::Merge(Box::new(session));
+        // Listing can evict another session, so first rule out that this one is too large or was logged out.
+        if let Err(error @ EngineError::Refused(SessionCommandError::LimitExceeded { .. })) =
+            self.engine.dry_run_command(target.key, &command, &options.to_execute_options(target)).await
+        {
+            return Err(error.into());
+        }
+        if let Some(denial) = self.find_denial_reason(target.key, &record, now_ms).await? {
+            return Err(denial.to_failure(now_ms));
+        }
+        match self.list_adopted_session(target.key, &record, &request.changes.device, deadline).await {
+            // An error would keep the browser from every page, including the login page.
+            Err(failure) if failure.reason() == Reason::TooManySessions => {
+                return self.write_tombstone(target.key, &record, SESSION_LIMIT_REASON, deadline).await;
+            }
+            listed => listed?,
+        }
+        self.write_without_validity_check(target, command, options, deadline).await.map(drop)
+    }
+
+    async fn list_adopted_session(
+        &self,
+        key: Key,
+        record: &Bytes,
+        device: &str,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let view = SessionView::open(record, &self.decode_limits)?;
+        let principal = view.clone().take_auth_state()?.map_or("", |auth| auth.principal);
+        if !principal.is_empty() {
+            check_principal(principal)?;
+        }
+        let listing = SessionListEntryId::new(view.namespace(), principal, key);
+        // Unlike a new login, the session does not record the user's earlier logouts, so each of them ends it.
+        self.add_to_session_list(&listing, device, view.absolute_deadline_ms(), deadline).await?;
+        self.index_stored_claims(key, view, deadline).await
+    }
+}

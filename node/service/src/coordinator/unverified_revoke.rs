@@ -1,0 +1,82 @@
+//! Revokes a session whose ID only unreachable replicas could verify.
+//!
+//! Rejecting the logout would leave the session alive for when those replicas return. Accepting it allows no more than
+//! a lagging replica does: the client must know one of the session's IDs, although it may be a replaced one.
+
+use sojourn_base::status::{Failure, Reason, UNREACHABLE_REGIONS_METADATA_KEY};
+use sojourn_model::session::{CreationMetadata, RedisKeyGeneration, Session, SessionIdStatus, SessionView};
+use sojourn_model::step::SessionCommandError;
+use sojourn_storage::engine::EngineError;
+
+use super::{
+    Deadline, PrincipalName, RequestContext, RequestCoordinator, ResolvedWriteOptions, RevokeSessionRequest,
+};
+
+/// Returns whether a request failed for lack of a record that other replicas may have.
+pub(super) fn is_unverified(failure: &Failure) -> bool {
+    match failure.reason() {
+        Reason::NotYet | Reason::SessionNotFound => {
+            failure.metadata_value(UNREACHABLE_REGIONS_METADATA_KEY).is_some()
+        }
+        reason => reason == Reason::SessionIncomplete,
+    }
+}
+
+impl RequestCoordinator {
+    /// Writes the session's tombstone, unless this replica knows that the presented ID was replaced.
+    pub(super) async fn end_unverified_session(
+        &self,
+        context: RequestContext<'_>,
+        request: &RevokeSessionRequest,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let key = context.target_session.key;
+        let session = match self.engine.read(key).await {
+            Ok(Some(record)) => {
+                let view = SessionView::open(&record.state, &self.decode_limits)?;
+                if view.check_id(&context.target_session.shown, self.engine.trusted_wall_ms()?)
+                    == SessionIdStatus::Replaced
+                {
+                    return Ok(());
+                }
+                view.without_content()
+            }
+            Ok(None) | Err(EngineError::Refused(SessionCommandError::Partial)) => {
+                // The ID may name a Redis key, whose generation would win over the tombstone.
+                let name = PrincipalName { namespace: context.namespace, principal: "" };
+                self.write_end_marker(
+                    name,
+                    key,
+                    None,
+                    &request.reason,
+                    ResolvedWriteOptions::default(),
+                    deadline,
+                )
+                .await?;
+                self.placeholder_session(context.namespace)?
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let mut options =
+            ResolvedWriteOptions { needs_revocation_receipt: true, ..ResolvedWriteOptions::default() };
+        options.client_options.durability =
+            self.resolve_write_options(context.namespace, request.options.clone()).await?.durability;
+        self.merge_tombstone(key, &session, &request.reason, options, deadline).await
+    }
+
+    /// Returns an empty session that outlives the real one. A merge keeps the lower of each time, which is the real one's.
+    fn placeholder_session(&self, namespace: &str) -> Result<Session, Failure> {
+        let created = self.current_stamp()?;
+        let limits = &self.session_limits;
+        Ok(Session::new(CreationMetadata {
+            namespace: namespace.into(),
+            created,
+            absolute_deadline_ms: self
+                .logout_cutoff_ms(created.wall_ms())
+                .saturating_add(limits.absolute_timeout_ms_max),
+            idle_timeout_ms: limits.idle_timeout_ms_max,
+            redis_key_generation: RedisKeyGeneration::NONE,
+            redis_after_delete_rule_code: 0,
+        }))
+    }
+}
