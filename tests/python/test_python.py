@@ -1,31 +1,18 @@
 """Lints the Python package, and runs its tests and Django's against the installed wheel."""
 
-import shutil
 import sys
 from pathlib import Path
 
 import pytest
 
-from tests.python.package import DJANGO, PACKAGE, build_python
+from tests.python.package import DJANGO, PACKAGE, build_python, environment, run_package_tests
 from tests.support import tools
 from tests.support.cluster import Cluster
 from tests.support.processes import run
 
-TESTS = sorted(file.name for file in PACKAGE.glob("tests/test_*.py") if file.name != "test_tls.py")
-
-
-def environment(cluster):
-    return {"SOJOURN_URL": cluster.url("eu"), "SOJOURN_API_KEY": cluster.api_key, **cluster.environment()}
-
-
-def run_package_tests(python, cluster, name, directory):
-    shutil.copytree(PACKAGE / "tests", directory / "tests")
-    output = run(
-        python, "-m", "pytest", "--quiet", "--tb=short", f"tests/{name}", cwd=directory, env=environment(cluster)
-    )
-    summary = output.splitlines()[-1]
-    print(summary)
-    assert "skipped" not in summary
+# These need a cluster or an environment of their own.
+SEPARATE = ("test_tls.py", "test_django_upgrade.py")
+TESTS = sorted(file.name for file in PACKAGE.glob("tests/test_*.py") if file.name not in SEPARATE)
 
 
 @pytest.mark.parametrize("command", ["check", "format --diff"])

@@ -1,16 +1,32 @@
-"""A browser for the Django processes of the `sites` fixture."""
+"""Django processes, and a browser for them."""
 
 import http.client
 import json
 import os
 import random
 import socket
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from http.cookies import SimpleCookie
+from pathlib import Path
 from urllib.parse import urlsplit
 
 from support import DEADLINE_S
+
+
+@contextmanager
+def running_sites(**environments):
+    """Yields the port of each Django process by name."""
+    command = [sys.executable, Path(__file__).with_name("django_site.py")]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with ExitStack() as stack:
+        processes = {
+            name: stack.enter_context(subprocess.Popen(command, env={**os.environ, **variables}, **pipes))
+            for name, variables in environments.items()
+        }
+        yield {name: int(process.stdout.readline()) for name, process in processes.items()}
 
 
 class Browser:

@@ -1,13 +1,8 @@
 import asyncio
-import os
-import subprocess
-import sys
 import uuid
-from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
-from browsing import Browser
+from browsing import Browser, running_sites
 from faulty_proxy import FaultyProxy
 from support import EU, PATIENT, US
 
@@ -69,14 +64,18 @@ def proxy():
 
 @pytest.fixture(scope="module")
 def sites():
-    command = [sys.executable, Path(__file__).with_name("django_site.py")]
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-    with ExitStack() as stack:
-        processes = {
-            region: stack.enter_context(subprocess.Popen(command, env={**os.environ, "SOJOURN_URL": url}, **pipes))
-            for region, url in (("eu", EU), ("us", US))
-        }
-        yield {region: int(process.stdout.readline()) for region, process in processes.items()}
+    with running_sites(eu={"SOJOURN_URL": EU}, us={"SOJOURN_URL": US}) as ports:
+        yield ports
+
+
+@pytest.fixture(scope="session")
+def database(tmp_path_factory):
+    # Importing Django here keeps it out of the tests of the plain clients.
+    from django.core.management import call_command
+    from django.db import connection
+
+    connection.settings_dict["NAME"] = tmp_path_factory.mktemp("database") / "sessions.sqlite3"
+    call_command("migrate", "sessions", verbosity=0)
 
 
 @pytest.fixture

@@ -1,6 +1,7 @@
 """A Django site whose view runs the steps in the request body. As a script, it serves until its stdin closes."""
 
 import json
+import os
 import socket
 import sys
 import threading
@@ -19,11 +20,19 @@ settings.configure(
     SECRET_KEY="test",
     ALLOWED_HOSTS=["127.0.0.1"],
     ROOT_URLCONF=__name__,
-    INSTALLED_APPS=["django.contrib.contenttypes", "django.contrib.auth"],
+    INSTALLED_APPS=["django.contrib.contenttypes", "django.contrib.auth", "django.contrib.sessions"],
+    # Only for Django's own session engines. The `database` fixture names the file.
+    DATABASES={
+        "default": {"ENGINE": "django.db.backends.sqlite3", "OPTIONS": {"init_command": "PRAGMA synchronous=0"}}
+    },
     MIDDLEWARE=["sojourn.django.SessionMiddleware"],
     AUTHENTICATION_BACKENDS=[f"{__name__}.Backend"],
     SESSION_ENGINE="sojourn.django",
-    SOJOURN={"NAMESPACE": "shop", **{name.upper(): value for name, value in PATIENT.items()}},
+    SOJOURN={
+        "NAMESPACE": "shop",
+        **{name.upper(): value for name, value in PATIENT.items()},
+        **json.loads(os.environ.get("SITE_OPTIONS", "{}")),
+    },
     LOGGING={"version": 1, "root": {"handlers": ["out"]}, "handlers": {"out": {"class": "logging.StreamHandler"}}},
 )
 django.setup()
@@ -32,7 +41,7 @@ from django.contrib import auth  # noqa: E402
 from django.contrib.auth.backends import BaseBackend  # noqa: E402
 from django.contrib.auth.models import User, update_last_login  # noqa: E402
 
-# The site has no database.
+# The site has no user table.
 auth.user_logged_in.disconnect(update_last_login, dispatch_uid="update_last_login")
 passwords = {}
 
@@ -72,6 +81,8 @@ def run_steps(request):
         "achange_password": lambda: change_password(request, async_to_sync(auth.aupdate_session_auth_hash)),
         "get_user": lambda: auth.get_user(request),
         "aget_user": lambda: async_to_sync(auth.aget_user)(request),
+        "ensure": lambda: session.exists(session.session_key) or session.create(),
+        "set_expiry": session.set_expiry,
         "pause": pause,
     }
     for name, *arguments in json.loads(request.body):

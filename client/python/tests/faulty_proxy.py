@@ -21,7 +21,8 @@ class Request(NamedTuple):
 class FaultyProxy(ThreadingHTTPServer):
     """Each request consumes one of `faults`. The node applies the request first, unless the fault is a response.
 
-    The faults are "drop" (close the connection), "hang", and a response as a pair of status and body.
+    The faults are "drop" (close the connection), "hang", "truncate" (close it within the body), "chunk" (use chunked
+    encoding), and a response as a pair of status and body.
     """
 
     def __init__(self, node_url):
@@ -55,7 +56,14 @@ class Handler(BaseHTTPRequestHandler):
             self.close_connection = True
             return
         self.send_response(status)
-        self.send_header("Content-Length", str(len(content)))
+        if fault == "chunk":
+            self.send_header("Transfer-Encoding", "chunked")
+            content = b"".join(b"%x\r\n%b\r\n" % (len(part), part) for part in (content[:9], content[9:], b""))
+        else:
+            self.send_header("Content-Length", str(len(content)))
+        if fault == "truncate":
+            content = content[:-1]
+            self.close_connection = True
         self.end_headers()
         self.wfile.write(content)
 

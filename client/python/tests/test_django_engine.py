@@ -5,9 +5,12 @@ import base64
 import json
 import pickle
 from datetime import date, timedelta
+from types import SimpleNamespace
 
 import pytest
+from asgiref.sync import async_to_sync
 from django.conf import settings
+from django.contrib import auth
 from django.core.exceptions import ImproperlyConfigured
 from django.test import AsyncClient, Client, override_settings
 from django_site import User
@@ -155,12 +158,88 @@ def test_another_serializer():
     assert get_client().get(key).attributes["oidc_sid"] == "s1"
 
 
+@pytest.mark.parametrize("serializer", [settings.SESSION_SERIALIZER, f"{__name__}.PickleSerializer"])
+@pytest.mark.parametrize("name", ["a", "", "é" * 65, "\ud800", "\0"], ids=range(5))
+def test_unusual_names_and_values(serializer, name):
+    with override_settings(SESSION_SERIALIZER=serializer):
+        key = saved()
+        for value in (float("nan"), {"a": [float("-inf")]}, "sojourn:json:NaN", "x" * 200_000, "\ud800", 10**30):
+            session = SessionStore(key)
+            session[name] = value
+            session.save()
+            assert repr(SessionStore(key).load()) == repr({name: value})
+        del session[name]
+        session.save()
+        assert SessionStore(key).load() == {}
+
+
+def test_a_save_does_not_rewrite_the_values_of_other_clients(proxy):
+    key = saved()
+    get_client().update(key, {"a": sojourn.RawValue("text", "x"), "b": sojourn.RawValue("json", "[1, 2]")})
+    session = SessionStore(key)
+    session["c"] = 1
+    session.save()
+    assert proxy.requests[-1].message["changes"] == {"setAttributes": {"c": {"json": "1"}}, "removeAttributes": []}
+
+
+def test_keys_have_at_most_40_characters():
+    client = Client()
+    steps = (["set", "a", 1], ["login", 1], ["cycle"], ["cycle"])
+    assert [len(post(client, step).cookies["sessionid"].value) for step in steps] == [23, 23, 40, 40]
+
+
+@pytest.mark.parametrize("first_visit", [["set", "a", 1], ["login", 1], ["login", 2]])
+def test_delete_before_login(first_visit):
+    client = Client()
+    old_key = post(client, first_visit).cookies["sessionid"].value
+    post(client, ["load"], ["delete"], ["login", 1])
+    assert post(client, ["get_user"]).json()[USER] == "1"
+    assert not SessionStore().exists(old_key)
+
+
+def test_a_reload_does_not_carry_a_login_past_a_logout():
+    session = SessionStore(saved(**{USER: "1"}))
+    session["a"] = 1
+    engine.end_all_sessions(User(pk=1))
+    session.load()
+    session.save()
+    assert engine.list_sessions(User(pk=1)) == []
+
+
+@pytest.mark.parametrize("get_user", [auth.get_user, async_to_sync(auth.aget_user)], ids=["sync", "async"])
+def test_parallel_requests_during_a_secret_key_rotation(get_user):
+    key = post(Client(), ["login", 1]).cookies["sessionid"].value
+    first, overlapping, late, without_user = (SessionStore(key) for _ in range(4))
+    with override_settings(SECRET_KEY="new", SECRET_KEY_FALLBACKS=[settings.SECRET_KEY]):
+        overlapping["a"] = without_user["b"] = 1
+        for session in (first, overlapping, late):
+            assert get_user(SimpleNamespace(session=session)).pk == 1
+            session.save()
+        without_user.save()
+    with override_settings(SECRET_KEY="new"):
+        assert get_user(SimpleNamespace(session=SessionStore(key))).pk == 1
+    assert SessionStore(key).keys() >= {"a", "b"}
+
+
 def test_reserved_names_are_rejected():
     with pytest.raises(sojourn.InvalidRequestError):
         saved(**{"sojourn:x": 1})
 
 
-@pytest.mark.parametrize("options", [{"URLS": US}, {"API_KEY": ""}, {"CAUSAL_WAIT": 0}])
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"URLS": US},
+        {"API_KEY": ""},
+        {"CAUSAL_WAIT": 0},
+        {"SHORT_KEYS": "no"},
+        {"PREVIOUS_ENGINE": "django.contrib.sessions.backends.db"},
+        {"PREVIOUS_ENGINE": "django.contrib.sessions.backends.db", "SWITCH_AT": "2026-01-01T00:00"},
+        {"PREVIOUS_ENGINE": "django.contrib.sessions.backends.signed_cookies", "SWITCH_AT": "2026-01-01T00:00Z"},
+        {"PREVIOUS_ENGINE": "sojourn.django", "SWITCH_AT": "2026-01-01T00:00Z"},
+        {"SWITCH_AT": "2026-01-01T00:00Z"},
+    ],
+)
 def test_invalid_settings_fail_at_startup(options):
     with override_settings(SOJOURN=options), pytest.raises(ImproperlyConfigured):
         engine.SessionMiddleware(print)

@@ -99,9 +99,9 @@ def test_a_network_partition(browser, nodes):
             written = switching.visit("eu", ["set", USER, str(bob)])
         assert late.result()[0] == 200
 
-        # The session may be valid, so the request fails instead of logging the user out.
+        # The session may be valid, so the visitor is anonymous but keeps the cookie.
         newcomer.visit("eu", ["login", bob])
-        assert newcomer.send("us")[0] == 500
+        assert newcomer.visit("us") == {}
     for each in (browser, switching):
         converge(nodes, each)
     for region, node in nodes.items():

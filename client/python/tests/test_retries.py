@@ -20,10 +20,19 @@ def node_error(status, code, reason):
     return status, json.dumps({"code": code, "reason": reason, "message": ""}).encode()
 
 
-def test_a_lost_response_is_retried_on_the_same_node_and_counts_once(connect, proxy):
+def test_a_connection_is_reused_after_a_chunked_response(connect, proxy):
+    client = connect(proxy.url)
+    proxy.faults = ["chunk"]
+    client.get(client.create().id)
+    first, second = proxy.requests
+    assert first.client_port == second.client_port
+
+
+@pytest.mark.parametrize("fault", ["drop", "truncate"])
+def test_a_lost_response_is_retried_on_the_same_node_and_counts_once(connect, proxy, fault):
     client = connect([proxy.url, US])
     session = client.create()
-    proxy.faults = ["drop"]
+    proxy.faults = [fault]
     assert client.update(session.id, increment={"n": 1}).counters == {"n": 1}
     _, first, second = proxy.requests
     assert first.message == second.message

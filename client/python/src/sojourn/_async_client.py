@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
 
 import httpcore
 
-from . import _directory, _http, _sessions, _tokens
+from . import _directory, _http, _httpcore, _sessions, _tokens
 from ._call import Call, Scope
 from ._core import ClientCore
 from ._steps import Attempt, Outcome, Pause, Reply
@@ -95,14 +95,16 @@ class AsyncClient(ClientCore):
         for stale in expired:
             await stale.aclose()
         if connection is None:
-            connection = httpcore.AsyncHTTPConnection(_http.origin(attempt.node), self._tls, _http.KEEPALIVE_SECONDS)
+            connection = httpcore.AsyncHTTPConnection(
+                _httpcore.origin(attempt.node), self._tls, _http.KEEPALIVE_SECONDS
+            )
         body = bytearray()
         try:
-            async with connection.stream(**_http.request(attempt)) as response:
+            async with connection.stream(**_httpcore.request(attempt)) as response:
                 async for chunk in response.aiter_stream():
                     _http.append_chunk(body, chunk, attempt)
-        except _http.TRANSPORT_ERRORS as error:
-            return _http.failure(error)
+        except _httpcore.TRANSPORT_ERRORS as error:
+            return _httpcore.failure(error)
         finally:
             if not idle.offer(attempt.node, connection):
                 await connection.aclose()

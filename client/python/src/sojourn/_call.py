@@ -56,7 +56,7 @@ class Effect(enum.Enum):
     NON_IDEMPOTENT_WRITE = enum.auto()
 
 
-@dataclass(frozen=True)
+@dataclass
 class Call(Generic[T]):
     method: str
     message: Message = field(repr=False)
@@ -64,6 +64,8 @@ class Call(Generic[T]):
     options: CallOptions = field(repr=False)
     effect: Effect = Effect.READ
     session_id: str = field(default="", repr=False)
+    not_yet_wait: float | None = None
+    """For a caller with a fallback: after `NOT_YET`, the remaining nodes get one attempt within so many seconds."""
 
     @property
     def causal_token(self) -> str:

@@ -7,7 +7,7 @@ import os
 import re
 import ssl
 from collections.abc import Sequence
-from dataclasses import dataclass
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from .errors import ConfigurationError
@@ -15,8 +15,7 @@ from .errors import ConfigurationError
 _VISIBLE_ASCII = re.compile("[!-~]+")
 
 
-@dataclass(frozen=True)
-class Endpoint:
+class Endpoint(NamedTuple):
     """The address of a node."""
 
     scheme: str

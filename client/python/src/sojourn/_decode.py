@@ -56,7 +56,7 @@ _CODES = (
 def response(body: bytes, convert: Callable[[Message], T]) -> T | None:
     """Converts a response body, or returns `None` if it lacks the expected format."""
     try:
-        return convert(json.loads(body))
+        return convert(json.loads(body.decode()))
     except (ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError):
         return None
 
@@ -105,7 +105,7 @@ def _value(raw: RawValue) -> Any:
     return base64.b64decode(raw.content) if raw.kind == "data" else raw.content
 
 
-def _login(auth: Message) -> Login:
+def login(auth: Message) -> Login:
     return Login(
         principal=auth["principal"],
         level=auth["level"],
@@ -127,7 +127,7 @@ def session(message: Message, session_id: str) -> Session:
         raw_attributes=raw,
         counters={name: int(count) for name, count in state["counters"].items()},
         sets={name: frozenset(map(base64.b64decode, item["members"])) for name, item in state["sets"].items()},
-        login=_optional(state, "auth", _login),
+        login=_optional(state, "auth", login),
         created_at=timestamp(state["createdAtMs"]),
         last_seen_at=timestamp(state["lastSeenMs"]),
         expires_at=timestamp(state["expiresAtMs"]),

@@ -17,12 +17,15 @@ from .models import Duration, Login, Policy, RawValue, Wait
 Message: TypeAlias = dict[str, Any]
 Members: TypeAlias = Mapping[str, Iterable[str | bytes]]
 
-_BASE64URL = re.compile(r"(?:[\w-]{4})*(?:[\w-]{2,3})?", re.ASCII)
+_BASE64URL = re.compile(r"[\w-]*", re.ASCII)
 _SURROGATE = re.compile("[\ud800-\udfff]")
+# `json.dumps` would build an encoder for each call with such options.
+_message_json = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
+_value_json = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
 
 
 def request_body(message: Message) -> bytes:
-    return json.dumps(_without_absent_fields(message), separators=(",", ":")).encode()
+    return _message_json(_without_absent_fields(message)).encode()
 
 
 def _without_absent_fields(message: Message) -> Message:
@@ -39,7 +42,7 @@ def data(content: str | bytes) -> str:
 
 def opaque(text: str) -> str:
     """Converts a token or reference from unpadded base64url to base64."""
-    if not _BASE64URL.fullmatch(text):
+    if not _BASE64URL.fullmatch(text) or len(text) % 4 == 1:
         raise MalformedTokenError("expected a token or reference from an earlier response", reason="MALFORMED_TOKEN")
     return data(base64.urlsafe_b64decode(text + "=="))
 
@@ -66,22 +69,17 @@ def items(collection: Iterable[Any]) -> list[Any]:
     return list(collection)
 
 
-def raw_value(content: Any) -> RawValue:
+def value(content: Any) -> Message:
     if isinstance(content, RawValue):
-        return content
-    if isinstance(content, bytes | bytearray):
-        return RawValue("data", data(bytes(content)))
+        return {content.kind: content.content}
+    if isinstance(content, (bytes, bytearray)):
+        return {"data": data(bytes(content))}
     try:
-        text = json.dumps(content, separators=(",", ":"), ensure_ascii=False, allow_nan=False)
+        text = _value_json(content)
     except (TypeError, ValueError, RecursionError) as error:
         raise InvalidRequestError("an attribute must be bytes, or a value that JSON can represent") from error
     # UTF-8 cannot encode unpaired surrogates, but JSON can escape them.
-    return RawValue("json", _SURROGATE.sub(lambda match: f"\\u{ord(match[0]):04x}", text))
-
-
-def value(content: Any) -> Message:
-    raw = raw_value(content)
-    return {raw.kind: raw.content}
+    return {"json": text if text.isascii() else _SURROGATE.sub(lambda match: f"\\u{ord(match[0]):04x}", text)}
 
 
 def changes(

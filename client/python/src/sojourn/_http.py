@@ -6,66 +6,38 @@ import contextlib
 import time
 from collections import defaultdict, deque
 from collections.abc import Iterator
-from typing import Any, Generic, TypeVar
-
-import httpcore
+from typing import Generic, Protocol, TypeVar
 
 from ._config import Endpoint
-from ._steps import Attempt, Failure, FailureKind
+from ._steps import Attempt
 from .errors import InvalidResponseError
-
-Connection = TypeVar("Connection", httpcore.HTTPConnection, httpcore.AsyncHTTPConnection)
 
 IDLE_CONNECTIONS_MAX = 32
 # Shorter than the 30 seconds after which a node closes an idle connection.
 KEEPALIVE_SECONDS = 20.0
 # A batch of 256 sessions of the default maximum size, in JSON.
 RESPONSE_BYTES_MAX = 128 * 1024 * 1024
-TRANSPORT_ERRORS = (httpcore.NetworkError, httpcore.TimeoutException, httpcore.RemoteProtocolError, OSError)
 
 
-class _Timeouts:
-    """httpcore looks up a timeout at the start of each phase. This gives each phase only the time that remains."""
-
-    def __init__(self, attempt: Attempt) -> None:
-        self._attempt = attempt
-
-    def get(self, phase: str, _default: None = None) -> float:
-        deadline = self._attempt.connect_deadline if phase == "connect" else self._attempt.deadline
-        # A timeout of 0 would put the socket in non-blocking mode.
-        return max(deadline - time.monotonic(), 0.001)
-
-
-def origin(node: Endpoint) -> httpcore.Origin:
-    return httpcore.Origin(node.scheme.encode(), node.host.encode(), node.port)
-
-
-def request(attempt: Attempt) -> dict[str, Any]:
-    """Returns the arguments for a connection's `stream` method."""
-    node = attempt.node
-    return {
-        "method": "POST",
-        "url": httpcore.URL(scheme=node.scheme, host=node.host, port=node.port, target=f"/{attempt.method}"),
-        "headers": attempt.headers,
-        "content": attempt.body,
-        "extensions": {"timeout": _Timeouts(attempt)},
-    }
+def time_left(deadline: float) -> float:
+    # A timeout of 0 would put the socket in non-blocking mode.
+    return max(deadline - time.monotonic(), 0.001)
 
 
 def append_chunk(body: bytearray, chunk: bytes, attempt: Attempt) -> None:
     if body and time.monotonic() > attempt.deadline:
-        raise httpcore.ReadTimeout
+        raise TimeoutError
     body += chunk
     if len(body) > RESPONSE_BYTES_MAX:
         raise InvalidResponseError(f"the response exceeds {RESPONSE_BYTES_MAX} bytes")
 
 
-def failure(error: Exception) -> Failure:
-    if isinstance(error, httpcore.ConnectError | httpcore.ConnectTimeout):
-        return Failure(FailureKind.NOT_SENT, str(error) or type(error).__name__)
-    # The message of a protocol error can quote the response, so report only its type.
-    is_timeout = isinstance(error, httpcore.TimeoutException)
-    return Failure(FailureKind.TIMED_OUT if is_timeout else FailureKind.CONNECTION_LOST, type(error).__name__)
+class _Reusable(Protocol):
+    def is_available(self) -> bool: ...
+    def has_expired(self) -> bool: ...
+
+
+Connection = TypeVar("Connection", bound=_Reusable)
 
 
 class IdleConnections(Generic[Connection]):

@@ -20,8 +20,10 @@ class Nodes:
         self._endpoints = endpoints
         self._failed_at: dict[Endpoint, float] = {}
 
-    def in_order(self, *, may_probe: bool) -> list[Endpoint]:
+    def in_order(self, *, may_probe: bool) -> Sequence[Endpoint]:
         """After each cooldown, one request that `may_probe` tries a failed node in its usual position."""
+        if not self._failed_at:
+            return self._endpoints
         failed_at = self._failed_at.copy()
         for node in self._endpoints if may_probe else ():
             if node not in failed_at:

@@ -17,6 +17,7 @@ from .errors import (
     ConsistencyNotReachedError,
     DeadlineExceededError,
     InvalidResponseError,
+    NotYetError,
     OutcomeUnknownError,
     SojournError,
     UnavailableError,
@@ -59,6 +60,7 @@ class RetryingRequest:
     def run(self) -> Steps[bytes]:
         """Tries each node once per round, and returns the body of the first successful response."""
         reported: SojournError = DeadlineExceededError("the deadline passed before the request was sent")
+        not_yet: NotYetError | None = None
         for round_number in range(self._settings.retries + 1):
             if round_number > 0:
                 backoff = min(_BACKOFF_BASE_SECONDS * 2 ** (round_number - 1), _BACKOFF_MAX_SECONDS)
@@ -77,6 +79,12 @@ class RetryingRequest:
                 # A node's explanation is more useful than a later connection failure.
                 if error.reason or not reported.reason:
                     reported = error
+                if isinstance(error, NotYetError) and self._call.not_yet_wait is not None:
+                    not_yet = error
+                    self._deadline = min(self._deadline, time.monotonic() + self._call.not_yet_wait)
+            if not_yet:
+                reported = not_yet
+                break
         if self._may_be_applied:
             raise _outcome_unknown(reported)
         raise reported

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 from . import _decode as decode
@@ -15,7 +16,7 @@ from .models import Duration, Login, Receipt, Revocation, Session, Touched, Wait
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-_SERVICE = "sojourn.session.v1.SessionService"
+SERVICE = "sojourn.session.v1.SessionService"
 
 
 def _session_with_new_id(response: Message) -> Session:
@@ -33,26 +34,35 @@ def create(
     idle_timeout: Duration | None = None,
     absolute_timeout: Duration | None = None,
     clamp_timeouts: bool = False,
+    short_id: bool = False,
     adopted_id: str | None = None,
+    switched_at: datetime | None = None,
     **options: Unpack[WriteOptions],
 ) -> Call[Session]:
-    """Creates a session. Keep its `id`, which cannot be retrieved later."""
+    """Creates a session. Keep its `id`, which cannot be retrieved later.
+
+    With `switched_at`, it adopts `adopted_id` from a store that the application stopped using at that time.
+    """
     fields = {
+        # Older nodes reject the field even if it is false.
+        "shortId": short_id or None,
         "adoptedSessionId": adopted_id,
+        "switchedAtMs": None if switched_at is None else int(switched_at.timestamp() * 1000),
         "idleTimeoutMs": encode.milliseconds(idle_timeout),
         "absoluteTimeoutMs": encode.milliseconds(absolute_timeout),
         "clampTimeouts": clamp_timeouts,
         "changes": encode.changes(attributes, increment=counters, add_members=sets, login=login, device=device),
     }
-    # With a generated ID, a repeated request only leaves an unused session.
-    return scope.write(f"{_SERVICE}/Create", fields, _session_with_new_id, options, is_idempotent=not adopted_id)
+    # With a generated ID, a repeated request only leaves an unused session. A repeated adoption changes nothing.
+    is_idempotent = not adopted_id or switched_at is not None
+    return scope.write(f"{SERVICE}/Create", fields, _session_with_new_id, options, is_idempotent=is_idempotent)
 
 
 def get(scope: Scope, session_id: str, *, touch: bool = False, **options: Unpack[ReadOptions]) -> Call[Session]:
     """Reads a session, or raises `SessionGoneError`. Extends the idle timeout only with `touch`."""
     read_options = {**scope.read_options(options, session_id), "touch": touch}
     return Call(
-        f"{_SERVICE}/Get",
+        f"{SERVICE}/Get",
         {"namespace": scope.namespace, "sessionId": session_id, "options": read_options},
         lambda response: decode.session(response, session_id),
         checked(options, ReadOptions),
@@ -73,7 +83,7 @@ def batch_get(
         ]
 
     message = {"namespace": scope.namespace, "sessionIds": ids, "options": scope.read_options(options)}
-    return Call(f"{_SERVICE}/BatchGet", message, convert, checked(options, ReadOptions))
+    return Call(f"{SERVICE}/BatchGet", message, convert, checked(options, ReadOptions))
 
 
 def update(
@@ -115,7 +125,7 @@ def update(
         "returnSession": True,
     }
     return scope.write(
-        f"{_SERVICE}/Update",
+        f"{SERVICE}/Update",
         fields,
         lambda response: decode.session(response, session_id),
         options,
@@ -138,7 +148,7 @@ def touch(
         return Touched(decode.timestamp(response["expiresAtMs"]), decode.opaque(response["causalToken"]))
 
     fields = {"idleTimeoutMs": encode.milliseconds(idle_timeout), "exactDeadline": exact_deadline}
-    return scope.write(f"{_SERVICE}/Touch", fields, convert, options, session_id=session_id)
+    return scope.write(f"{SERVICE}/Touch", fields, convert, options, session_id=session_id)
 
 
 def rotate(
@@ -152,6 +162,7 @@ def rotate(
     remove_members: Members | None = None,
     grace: Duration | None = None,
     end_if_replaced: bool = False,
+    short_id: bool = False,
     touch: bool = False,
     login: Login | str | None = None,
     device: str = "",
@@ -161,6 +172,7 @@ def rotate(
     fields = {
         "graceMs": encode.milliseconds(grace),
         "endIfReplaced": end_if_replaced,
+        "shortId": short_id or None,
         "touch": touch,
         "returnSession": True,
         "changes": encode.changes(
@@ -174,7 +186,7 @@ def rotate(
         ),
     }
     return scope.write(
-        f"{_SERVICE}/Rotate", fields, _session_with_new_id, options, is_idempotent=not increment, session_id=session_id
+        f"{SERVICE}/Rotate", fields, _session_with_new_id, options, is_idempotent=not increment, session_id=session_id
     )
 
 
@@ -196,7 +208,7 @@ def revoke(
     # A revocation wins over all other writes, so it need not wait for those of the remembered token.
     options["causal_token"] = options.get("causal_token") or ""
     fields = {"reason": reason, "wait": encode.wait(wait)}
-    return scope.write(f"{_SERVICE}/Revoke", fields, convert, options, session_id=session_id)
+    return scope.write(f"{SERVICE}/Revoke", fields, convert, options, session_id=session_id)
 
 
 def receipt(
@@ -209,4 +221,4 @@ def receipt(
         "token": encode.opaque(token),
         "wait": encode.wait(wait),
     }
-    return Call(f"{_SERVICE}/Receipt", message, decode.receipt, checked(options, CallOptions))
+    return Call(f"{SERVICE}/Receipt", message, decode.receipt, checked(options, CallOptions))

@@ -12,7 +12,7 @@ from ._config import Endpoint
 T = TypeVar("T")
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Attempt:
     """Send one HTTP request. The deadlines are values of `time.monotonic`."""
 
@@ -30,7 +30,7 @@ class Pause:
     seconds: float
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Reply:
     status: int
     body: bytes = field(repr=False)

@@ -7,12 +7,11 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar, cast
 
-import httpcore
-
 from . import _directory, _http, _sessions, _tokens
 from ._call import Call, Scope
+from ._connection import BlockingConnection
 from ._core import ClientCore
-from ._steps import Attempt, Outcome, Pause, Reply
+from ._steps import Attempt, Failure, FailureKind, Outcome, Pause
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -65,7 +64,7 @@ class Client(ClientCore):
         self.close()
 
     def _reset_process_state(self) -> None:
-        self._idle: _http.IdleConnections[httpcore.HTTPConnection] = _http.IdleConnections()
+        self._idle: _http.IdleConnections[BlockingConnection] = _http.IdleConnections()
 
     def _run(self, call: Call[T]) -> T:
         steps = self._steps(call)
@@ -86,15 +85,12 @@ class Client(ClientCore):
         for stale in expired:
             stale.close()
         if connection is None:
-            connection = httpcore.HTTPConnection(_http.origin(attempt.node), self._tls, _http.KEEPALIVE_SECONDS)
-        body = bytearray()
+            try:
+                connection = BlockingConnection(attempt, self._tls)
+            except OSError as error:
+                return Failure(FailureKind.NOT_SENT, str(error) or type(error).__name__)
         try:
-            with connection.stream(**_http.request(attempt)) as response:
-                for chunk in response.iter_stream():
-                    _http.append_chunk(body, chunk, attempt)
-        except _http.TRANSPORT_ERRORS as error:
-            return _http.failure(error)
+            return connection.exchange(attempt)
         finally:
             if not self._idle.offer(attempt.node, connection):
                 connection.close()
-        return Reply(response.status, bytes(body))

@@ -1,8 +1,9 @@
-"""Extends Django's session middleware with the causal cookie."""
+"""Extends Django's session middleware with the causal and interim cookies."""
 
 from __future__ import annotations
 
 import re
+from http.cookies import Morsel
 from typing import Any
 
 from django.conf import settings
@@ -11,20 +12,19 @@ from django.contrib.sessions import middleware
 from django.core.exceptions import ImproperlyConfigured
 from django.http import HttpRequest, HttpResponse
 
-from ._settings import get_client
+from ._settings import get_client, get_options
 from ._store import SessionStore
 
 _DEVICE_BYTES_MAX = 128
-
-
-def _causal_cookie_name() -> str:
-    return f"{settings.SESSION_COOKIE_NAME}-causal"
+_NOT_PRINTABLE = re.compile("[^ -~]")
+_CAUSAL_SUFFIX = "-causal"
+_INTERIM_SUFFIX = "-interim"
 
 
 class SessionMiddleware(middleware.SessionMiddleware):
     """Replaces `django.contrib.sessions.middleware.SessionMiddleware`.
 
-    It carries the causal token in a second cookie, and keeps late responses from overwriting a newer session cookie.
+    It carries the causal token in a second cookie, and never gives up a session cookie that may still be valid.
     """
 
     def __init__(self, get_response: Any) -> None:
@@ -33,34 +33,69 @@ class SessionMiddleware(middleware.SessionMiddleware):
             raise ImproperlyConfigured('sojourn.django.SessionMiddleware needs SESSION_ENGINE = "sojourn.django"')
         # Report invalid settings at startup.
         get_client()
+        get_options()
 
     def process_request(self, request: HttpRequest) -> None:
         super().process_request(request)
         session = request.session
         if isinstance(session, SessionStore):
-            session.has_cookie = True
-            session.causal_token = request.COOKIES.get(_causal_cookie_name()) or None
-            session.device = re.sub("[^ -~]", "?", request.META.get("HTTP_USER_AGENT", "")[:_DEVICE_BYTES_MAX])
+            browser = session._browser
+            browser.causal_token = request.COOKIES.get(settings.SESSION_COOKIE_NAME + _CAUSAL_SUFFIX) or None
+            browser.interim_key = request.COOKIES.get(settings.SESSION_COOKIE_NAME + _INTERIM_SUFFIX) or None
+            browser.device = _NOT_PRINTABLE.sub("?", request.META.get("HTTP_USER_AGENT", "")[:_DEVICE_BYTES_MAX])
+            if session.session_key is None:
+                session._session_key = browser.interim_key
 
     def process_response(self, request: HttpRequest, response: HttpResponse) -> HttpResponse:
-        response = super().process_response(request, response)
         session = getattr(request, "session", None)
-        cookie = response.cookies.get(settings.SESSION_COOKIE_NAME)
-        if cookie is None or not isinstance(session, SessionStore):
-            return response
-        if cookie.value or _causal_cookie_name() in request.COOKIES:
-            # The causal cookie shares all attributes of the session cookie, and is deleted with it.
-            response.cookies[_causal_cookie_name()] = (cookie.value and session.causal_token) or ""
-            response.cookies[_causal_cookie_name()].update(cookie)
+        if not isinstance(session, SessionStore):
+            return super().process_response(request, response)
+        browser = session._browser
+        browser.is_receiving_cookie = True
+        try:
+            response = super().process_response(request, response)
+        finally:
+            browser.is_receiving_cookie = False
 
-        # A concurrent login may have given the browser a new session, which this response must leave in place.
-        is_unchanged = cookie.value == request.COOKIES.get(settings.SESSION_COOKIE_NAME)
-        would_log_out = session.overlaps_renewal and USER_FIELD not in session
-        if would_log_out or (not cookie.value and session.was_ended_by_other_request):
-            del response.cookies[settings.SESSION_COOKIE_NAME]
-            response.cookies.pop(_causal_cookie_name(), None)
-        elif (
-            cookie.value and is_unchanged and not (session.needs_cookie_renewal or settings.SESSION_SAVE_EVERY_REQUEST)
-        ):
-            del response.cookies[settings.SESSION_COOKIE_NAME]
+        name = settings.SESSION_COOKIE_NAME
+        cookie = response.cookies.get(name)
+        if cookie is not None and cookie.value:
+            _send_key(request, response, session, cookie)
+        elif cookie is not None and (browser.unreachable_key or browser.was_ended_by_other_request):
+            # The session may be alive, or a concurrent login may have given the browser a new one.
+            del response.cookies[name]
+
+        is_cookie_written = name in response.cookies
+        if is_cookie_written or browser.has_unusable_token:
+            _delete_unless_set(request, response, name + _CAUSAL_SUFFIX)
+        if is_cookie_written or (session.accessed and session.session_key != browser.interim_key):
+            _delete_unless_set(request, response, name + _INTERIM_SUFFIX)
         return response
+
+
+def _send_key(request: HttpRequest, response: HttpResponse, session: SessionStore, cookie: Morsel[str]) -> None:
+    """Adjusts the session cookie that Django has set after a save."""
+    browser = session._browser
+    if token := session.causal_token:
+        _set_companion(response, cookie, _CAUSAL_SUFFIX, token)
+    is_unchanged = cookie.value == request.COOKIES.get(cookie.key)
+    if browser.unreachable_key or (browser.overlaps_renewal and USER_FIELD not in session):
+        _set_companion(response, cookie, _INTERIM_SUFFIX, cookie.value)
+        del response.cookies[cookie.key]
+    elif is_unchanged and not (browser.needs_cookie_renewal or settings.SESSION_SAVE_EVERY_REQUEST):
+        # A concurrent login may have given the browser a new session, which this response must leave in place.
+        del response.cookies[cookie.key]
+
+
+def _set_companion(response: HttpResponse, cookie: Morsel[str], suffix: str, value: str) -> None:
+    """Sets a cookie with all attributes of the session cookie. Keys and tokens need no quoting."""
+    companion = cookie.copy()
+    companion.set(cookie.key + suffix, value, value)
+    response.cookies[companion.key] = companion
+
+
+def _delete_unless_set(request: HttpRequest, response: HttpResponse, name: str) -> None:
+    if name in request.COOKIES and name not in response.cookies:
+        response.delete_cookie(
+            name, settings.SESSION_COOKIE_PATH, settings.SESSION_COOKIE_DOMAIN, settings.SESSION_COOKIE_SAMESITE
+        )

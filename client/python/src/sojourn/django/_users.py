@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import TYPE_CHECKING
 
 from asgiref.sync import sync_to_async
 
-from ..errors import InvalidRequestError
+from ..errors import InvalidRequestError, SessionGoneError
 from ..models import Receipt, SessionSummary, Wait
+from . import _keys
+from ._browser import Browser
+from ._records import Records
 from ._settings import get_client
+from ._switch import Switch
 
 if TYPE_CHECKING:
     from django.contrib.sessions.backends.base import SessionBase
@@ -29,7 +34,13 @@ def list_sessions(user: Model) -> list[SessionSummary]:
 
 def end_all_sessions(user: Model, *, keep: SessionBase | None = None, wait: Wait | None = None) -> Receipt:
     """Logs a user out in every region. Pass `request.session` as `keep` to exempt the current session."""
-    kept_id = None if keep is None else keep.session_key
+    kept_id = None
+    if keep is not None and keep.session_key is not None:
+        kept_id = _keys.session_id(keep.session_key)
+        if switch := Switch.for_key(keep.session_key, Records(keep, Browser())):
+            # The logout covers every session that is adopted after it.
+            with contextlib.suppress(SessionGoneError):
+                switch.find(keep.session_key, must_adopt=True)
     return get_client().end_all_sessions(_principal(user), keep=kept_id, wait=wait)
 
 

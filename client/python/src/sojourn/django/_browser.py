@@ -1,0 +1,21 @@
+"""The state that the middleware and the session store share during a request."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(repr=False, slots=True)
+class Browser:
+    causal_token: str | None = None
+    interim_key: str | None = None
+    """An anonymous session that stands in for the session cookie's, so that login forms work without replacing it."""
+    device: str = ""
+    is_receiving_cookie: bool = False
+    """Whether the current save is the middleware's. No other save is sure to be followed by a cookie."""
+    needs_cookie_renewal: bool = False
+    has_unusable_token: bool = False
+    unreachable_key: str | None = None
+    """The session cookie, if its session cannot be read now but may be alive."""
+    was_ended_by_other_request: bool = False
+    overlaps_renewal: bool = False

@@ -1,0 +1,133 @@
+"""Calls the previous session engine with a time limit, and distinguishes its failures from missing sessions."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
+from typing import Any, TypeVar
+
+from django.contrib.sessions.backends import cache, db
+from django.contrib.sessions.backends.base import UpdateError
+from django.db import close_old_connections, connections, router, transaction
+
+from .._fork import ProcessLocal
+from ..errors import NotYetError
+from ._fields import Fields
+
+T = TypeVar("T")
+
+_THREADS_MAX = 16
+_PROBE_KEY = "sojourn.django.probe"
+_logger = logging.getLogger("sojourn.django")
+
+
+class PreviousEngineError(NotYetError):
+    """The previous engine failed or timed out, so its sessions may be alive."""
+
+
+class PreviousEngine(ProcessLocal):
+    def __init__(self, store_class: type[Any], switch_at: datetime, timeout: float | None) -> None:
+        self.store_class = store_class
+        self.switch_at = switch_at
+        self._timeout = timeout
+        super().__init__()
+
+    def _reset_process_state(self) -> None:
+        self._threads = ThreadPoolExecutor(_THREADS_MAX, "sojourn-previous-engine")
+        # Keeps the executor's queue from growing while the engine hangs.
+        self._free_threads = threading.Semaphore(_THREADS_MAX)
+
+    @property
+    def is_in_use(self) -> bool:
+        """Whether instances that know only the previous engine may still be running."""
+        return time.time() < self.switch_at.timestamp()
+
+    def load(self, key: str) -> Fields | None:
+        return self._run(lambda: self._load(key))
+
+    def create(self, fields: Fields) -> str:
+        def create() -> str:
+            store = self._store(None, fields)
+            store.create()
+            return str(store.session_key)
+
+        return self._run(create)
+
+    def save(self, key: str, fields: Fields) -> bool:
+        """Returns false if the session no longer exists."""
+
+        def save() -> bool:
+            try:
+                self._store(key, fields).save()
+            except UpdateError:
+                return False
+            return True
+
+        return self._run(save)
+
+    def delete(self, key: str) -> bool:
+        """Returns false if the engine failed."""
+        try:
+            self._run(lambda: self.store_class().delete(key))
+        except PreviousEngineError:
+            return False
+        return True
+
+    def _store(self, key: str | None, fields: Fields) -> Any:
+        store = self.store_class(key)
+        store._session_cache = fields
+        return store
+
+    def _load(self, key: str) -> Fields | None:
+        store = self.store_class(key)
+        fields: Fields = store.load()
+        if store.session_key is None and issubclass(self.store_class, cache.SessionStore):
+            # This engine, and some cache clients, report an outage as a miss. Believe only a cache that works.
+            store._cache.set(_PROBE_KEY, True, 60)
+            if not store._cache.get(_PROBE_KEY):
+                raise ConnectionError
+            store = self.store_class(key)
+            fields = store.load()
+        if store.session_key not in (key, None):
+            # The file engine replaces an expired session with an empty one.
+            store.delete()
+        return fields if store.session_key == key else None
+
+    def _run(self, operation: Callable[[], T]) -> T:
+        try:
+            if database := self._database_in_transaction():
+                # Another connection would miss the transaction's writes, and could wait for its locks.
+                with transaction.atomic(using=database):
+                    return operation()
+            return operation() if self._timeout is None else self._run_in_thread(operation, self._timeout)
+        except Exception as error:  # noqa: BLE001 (each engine and driver has its own errors)
+            # The error's own message can contain the session key.
+            message = f"the previous session engine failed with {type(error).__name__}"
+            _logger.warning(message)
+            raise PreviousEngineError(message) from None
+
+    def _database_in_transaction(self) -> str | None:
+        if not issubclass(self.store_class, db.SessionStore):
+            return None
+        database = router.db_for_write(self.store_class.get_model_class())
+        return database if connections[database].in_atomic_block else None
+
+    def _run_in_thread(self, operation: Callable[[], T], timeout: float) -> T:
+        def run() -> T:
+            # Django does the same before and after each request.
+            close_old_connections()
+            try:
+                return operation()
+            finally:
+                close_old_connections()
+
+        deadline = time.monotonic() + timeout
+        if not self._free_threads.acquire(timeout=timeout):
+            raise TimeoutError
+        future = self._threads.submit(run)
+        future.add_done_callback(lambda _: self._free_threads.release())
+        return future.result(deadline - time.monotonic())

@@ -1,0 +1,181 @@
+"""Reads and writes Django sessions in Sojourn."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
+from typing import Any
+
+from django.contrib.sessions.backends.base import SessionBase
+from django.utils.crypto import salted_hmac
+
+from .. import _decode as decode
+from .. import _encode as encode
+from .. import _sessions
+from .._encode import Message
+from ..errors import InvalidRequestError, NotYetError, SessionGoneError, SessionNotFoundError, UnavailableError
+from ..models import Login, RawValue
+from . import _fields, _keys, _requests
+from ._browser import Browser
+from ._fields import EXPIRY_FIELD, RESERVED_PREFIX, Attributes, Fields
+from ._settings import get_options
+
+_COOKIE_RENEWED_AT = f"{RESERVED_PREFIX}cookie_renewed_at"
+# The idle timeout that Django asked for. The session's own may be shorter, because nodes clamp it.
+_REQUESTED_TIMEOUT = f"{RESERVED_PREFIX}idle_timeout"
+# The share of its age after which a save renews the session cookie.
+_COOKIE_RENEWAL_SHARE = 0.01
+# Django has no absolute timeout, so ask for more than any cluster allows. The node clamps it.
+_ABSOLUTE_TIMEOUT = timedelta(days=3650)
+# Django does not record when a user logged in, and an adoption must not pass for a recent login.
+_UNKNOWN_LOGIN_TIME = datetime.fromtimestamp(0, timezone.utc)
+
+
+@dataclass(repr=False, slots=True)
+class Record:
+    """A session as this request last read or wrote it."""
+
+    key: str
+    id: str
+    user: str | None
+    attributes: Attributes
+    causal_token: str
+    auth: Message | None
+    feed_key: str
+
+    def number(self, name: str) -> float:
+        return float(self.attributes[name]["json"]) if name in self.attributes else 0
+
+
+class Records:
+    """Uses the serializer and the cookie age of one session store."""
+
+    def __init__(self, store: SessionBase, browser: Browser) -> None:
+        self._store = store
+        self._browser = browser
+        self.serializer: type[Any] = store.serializer
+
+    def read(self, key: str) -> tuple[Record, Fields]:
+        """Raises `NotYetError` if only an unreachable region can tell whether the session is alive."""
+        if not _keys.is_well_formed(key):
+            raise SessionGoneError("the session key is malformed")
+        try:
+            return self._decode(key, self._get(_keys.session_id(key)))
+        except (SessionNotFoundError, UnavailableError) as error:
+            # A session that looks idle here may be in use there.
+            if "unasked_regions" in error.metadata or error.reason == "SESSION_INCOMPLETE":
+                raise NotYetError(str(error), reason=error.reason, metadata=error.metadata) from error
+            raise
+        except InvalidRequestError as error:
+            if error.metadata.get("field") == "session_id":
+                raise SessionGoneError("the node does not support the key's format") from error
+            raise
+
+    def create(self, fields: Fields, login: Login | None = None) -> Record:
+        response = self._create(fields, login or _fields.user(fields), short_id=get_options().short_keys)
+        return self._decode(response["sessionId"], response)[0]
+
+    def adopt(self, key: str, fields: Fields, switched_at: datetime) -> tuple[Record, Fields]:
+        """Returns the current session, which differs from `fields` if a parallel request came first."""
+        user = _fields.user(fields)
+        login = Login(user, authenticated_at=_UNKNOWN_LOGIN_TIME) if user else None
+        return self._decode(key, self._create(fields, login, adopted_id=_keys.session_id(key), switched_at=switched_at))
+
+    def update(self, record: Record, fields: Fields) -> None:
+        """Writes only the fields that differ from the record."""
+        changed, removed = _fields.diff(record.attributes, fields, self.serializer)
+        idle_timeout = self._idle_timeout(fields)
+        message: Message = {"changes": {"setAttributes": changed, "removeAttributes": removed}, "touch": True}
+        # Writing an unchanged timeout could undo a concurrent `set_expiry`.
+        if idle_timeout != record.number(_REQUESTED_TIMEOUT):
+            changed[_REQUESTED_TIMEOUT] = encode.value(idle_timeout)
+            message["idleTimeoutMs"] = encode.milliseconds(idle_timeout)
+        has_new_expiry = EXPIRY_FIELD in changed or EXPIRY_FIELD in removed
+        is_cookie_due = time.time() - record.number(_COOKIE_RENEWED_AT) >= idle_timeout * _COOKIE_RENEWAL_SHARE
+        if self._browser.is_receiving_cookie and (has_new_expiry or is_cookie_due):
+            changed[_COOKIE_RENEWED_AT] = encode.value(time.time())
+            self._browser.needs_cookie_renewal = True
+        elif has_new_expiry:
+            changed[_COOKIE_RENEWED_AT] = encode.value(0)
+        message["exactDeadline"] = bool(changed or removed)
+        response = _requests.update(record.id, record.causal_token, message)
+        record.causal_token = decode.opaque(response["causalToken"])
+        record.attributes.update(changed)
+        for name in removed:
+            record.attributes.pop(name, None)
+
+    def renew(self, record: Record) -> None:
+        """Rotates the ID, so that every logout of the old key also ends the new one.
+
+        Concurrent renewals, as after a double click, get the same ID at any node.
+        """
+        # Nodes derive the new ID from this key, so the old ID alone must not reveal it.
+        key = salted_hmac("sojourn.django.renewal", record.id, algorithm="sha256").digest()
+        # A long key keeps the only format that the previous release of this package accepts.
+        options: dict[str, Any] = {"grace": 0, "idempotency_key": key, "short_id": _keys.is_short(record.id)}
+
+        def rotate(token: str) -> Message:
+            # Writing the login again would move it up in the eviction order, and could restore a removed role.
+            return _requests.issue_id(_sessions.rotate(_requests.scope(), record.id, causal_token=token, **options))
+
+        try:
+            response = rotate(record.causal_token)
+        except NotYetError:
+            # After a failover, the writes that this request read may be unreachable.
+            response = rotate("")
+        record.key = record.id = response["sessionId"]
+        record.causal_token = decode.opaque(response["causalToken"])
+
+    def _get(self, session_id: str) -> Message:
+        remembered = _requests.scope().tokens
+        token = self._browser.causal_token or remembered.get(session_id)
+        # The second attempt reaches another node if the first one hangs.
+        for _ in range(2 if token else 0):
+            try:
+                return _requests.get(session_id, token, get_options().causal_wait)
+            except (InvalidRequestError, NotYetError):
+                # The token is forged, or its writes are in an unreachable region. Later pages need not wait again.
+                remembered.remember(session_id, "", only_replace=token)
+                self._browser.causal_token = None
+                self._browser.has_unusable_token = True
+                break
+            except UnavailableError:
+                continue
+        return _requests.get(session_id, "")
+
+    def _create(self, fields: Fields, login: Login | str | None, **options: Any) -> Message:
+        encoded: dict[str, Any] = _fields.encode(fields, self.serializer)
+        attributes: dict[str, Any] = {name: RawValue(*value.popitem()) for name, value in encoded.items()}
+        attributes[_REQUESTED_TIMEOUT] = self._idle_timeout(fields)
+        # An adopted session keeps its cookie, whose age is unknown.
+        if self._browser.is_receiving_cookie and "adopted_id" not in options:
+            attributes[_COOKIE_RENEWED_AT] = time.time()
+        call = _sessions.create(
+            _requests.scope(),
+            attributes,
+            login=login,
+            device=self._browser.device if login else "",
+            idle_timeout=attributes[_REQUESTED_TIMEOUT],
+            absolute_timeout=_ABSOLUTE_TIMEOUT,
+            clamp_timeouts=True,
+            **options,
+        )
+        return _requests.issue_id(call)
+
+    def _decode(self, key: str, response: Message) -> tuple[Record, Fields]:
+        state = response["session"]
+        fields = _fields.decode(state["attributes"], self.serializer)
+        record = Record(
+            key=key,
+            id=_keys.session_id(key),
+            user=_fields.user(fields),
+            attributes=state["attributes"],
+            causal_token=decode.opaque(response["causalToken"]),
+            auth=state.get("auth"),
+            feed_key=state["feedKey"],
+        )
+        return record, fields
+
+    def _idle_timeout(self, fields: Fields) -> int:
+        return max(self._store.get_expiry_age(expiry=fields.get(EXPIRY_FIELD)), 1)

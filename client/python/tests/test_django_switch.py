@@ -1,0 +1,239 @@
+"""The switch from each of Django's own engines. `tests/switching` repeats it under load, with real servers."""
+
+import threading
+from contextlib import contextmanager
+from datetime import datetime, timedelta, timezone
+from importlib import import_module
+from unittest import mock
+
+import pytest
+from django.conf import settings
+from django.contrib.sessions.backends.base import UpdateError
+from django.contrib.sessions.exceptions import SessionInterrupted
+from django.core.cache.backends.locmem import LocMemCache
+from django.db import transaction
+from django.test import Client, override_settings
+from django_site import User
+from support import DEADLINE_S, partition
+
+import sojourn
+from sojourn.django import SessionStore, end_all_sessions, get_client, list_sessions
+
+USER = "_auth_user_id"
+FIELDS = {USER: "1", "cart": ["apple"]}
+BEFORE = timedelta(hours=1)
+AFTER = timedelta(minutes=-1)
+
+
+def only(engine):
+    return pytest.mark.parametrize("previous", [engine], indirect=True)
+
+
+def instance(until_switch, **options):
+    """Runs a block in an application instance whose clock is so far from the switch."""
+    switch_at = datetime.now(timezone.utc) + until_switch
+    return override_settings(SOJOURN={**settings.SOJOURN, "SWITCH_AT": switch_at.isoformat(), **options})
+
+
+@pytest.fixture(params=["db", "cache", "cached_db", "file"])
+def previous(request, database, namespace, tmp_path_factory):
+    engine = f"django.contrib.sessions.backends.{request.param}"
+    with (
+        override_settings(ALLOWED_HOSTS=["testserver"], SESSION_FILE_PATH=tmp_path_factory.getbasetemp()),
+        instance(AFTER, PREVIOUS_ENGINE=engine, PREVIOUS_TIMEOUT=DEADLINE_S, NAMESPACE=namespace),
+    ):
+        yield import_module(engine).SessionStore
+
+
+def write(session, **fields):
+    session.update(fields)
+    session.save()
+    return session.session_key
+
+
+@pytest.fixture
+def key(previous):
+    return write(previous(), **FIELDS)
+
+
+def restore(previous, key):
+    """Puts a session back, as a stale save or a lagging replica of the previous store can."""
+    session = previous(key)
+    session.delete()
+    session._session_cache = dict(FIELDS)
+    session.save(must_create=True)
+
+
+def loaded_before_switch(key):
+    with instance(BEFORE):
+        session = SessionStore(key)
+        session.keys()
+    return session
+
+
+def browser_with(key):
+    client = Client()
+    client.cookies["sessionid"] = key
+    return client
+
+
+def visit(client, *steps):
+    return client.post("/", list(steps), content_type="application/json").json()
+
+
+@contextmanager
+def after_first_load(previous, concurrent_request):
+    load = previous.load
+
+    def load_once(store):
+        fields = load(store)
+        previous.load = load
+        concurrent_request()
+        return fields
+
+    with mock.patch.object(previous, "load", load_once):
+        yield
+
+
+def test_the_first_use_moves_a_session_and_keeps_its_cookie(previous, key):
+    client = browser_with(key)
+    assert visit(client) == FIELDS
+    assert not previous().exists(key)
+    assert len(list_sessions(User(pk=1))) == 1
+    with instance(AFTER, PREVIOUS_ENGINE=None, SWITCH_AT=None):
+        assert visit(client, ["set", "a", 1]) == {**FIELDS, "a": 1}
+    assert client.cookies["sessionid"].value == key
+    visit(client, ["cycle"])
+    assert len(client.cookies["sessionid"].value) == 40
+    assert visit(client) == {**FIELDS, "a": 1}
+
+
+def test_old_instances_share_all_sessions_before_the_switch(previous):
+    client = Client()
+    with instance(BEFORE):
+        for step in (["set", "a", 1], ["login", 1], ["cycle"], ["login", 2], ["set", "a", 2]):
+            fields = visit(client, step)
+            key = client.cookies["sessionid"].value
+            assert previous(key).load() == fields
+        write(previous(key), b=1)
+        assert visit(client)["b"] == 1
+        visit(client, ["logout"])
+    assert not previous().exists(key)
+
+
+@pytest.mark.parametrize("clock", [BEFORE, AFTER], ids=["before", "after"])
+@pytest.mark.parametrize("ending", ["flush", "delete", "cycle_key"])
+def test_an_ended_session_is_never_adopted_again(previous, key, clock, ending):
+    with instance(clock):
+        getattr(SessionStore(key), ending)()
+        restore(previous, key)
+        assert SessionStore(key).load() == {}
+    assert SessionStore(key).load() == {}
+
+
+def test_an_expired_session_is_not_adopted(previous):
+    with override_settings(SESSION_COOKIE_AGE=-1):
+        client = browser_with(write(previous(), **FIELDS))
+        assert visit(client) == {}
+    assert client.cookies["sessionid"].value == ""
+
+
+@pytest.mark.parametrize("clock", [BEFORE, AFTER], ids=["before", "after"])
+def test_a_global_logout_covers_sessions_that_are_not_adopted(previous, key, clock):
+    kept = write(previous(), **FIELDS)
+    with instance(clock):
+        end_all_sessions(User(pk=1), keep=SessionStore(kept))
+    assert SessionStore(key).load() == {}
+    assert SessionStore(kept).load() == FIELDS
+
+
+def test_requests_that_span_the_switch_lose_no_write_or_logout(key):
+    first, behind, renewing, leaving = (loaded_before_switch(key) for _ in range(4))
+    write(first, a=1)
+    with instance(BEFORE):
+        write(behind, b=1)
+    renewing.cycle_key()
+    assert SessionStore(renewing.session_key).load() == {**FIELDS, "a": 1, "b": 1}
+    with instance(BEFORE):
+        leaving.flush()
+    assert SessionStore(renewing.session_key).load() == {}
+
+
+def test_a_stale_request_does_not_undo_an_old_instances_logout(previous, key):
+    stale = loaded_before_switch(key)
+    previous(key).flush()
+    with pytest.raises(UpdateError):
+        write(stale, a=1)
+    with pytest.raises(SessionInterrupted):
+        stale.cycle_key()
+    assert list_sessions(User(pk=1)) == []
+
+
+@pytest.mark.parametrize("race", ["adoption", "late save", "logout"])
+def test_a_request_that_races_with_an_adoption(previous, key, race):
+    requests = {
+        "adoption": lambda: write(SessionStore(key), a=1),
+        "late save": lambda: write(previous(key), a=1),
+        "logout": lambda: SessionStore().delete(key),
+    }
+    with after_first_load(previous, requests[race]):
+        fields = SessionStore(key).load()
+    assert fields == SessionStore(key).load() == ({} if race == "logout" else {**FIELDS, "a": 1})
+
+
+@only("cache")
+@pytest.mark.parametrize("clock", [BEFORE, AFTER], ids=["before", "after"])
+@pytest.mark.parametrize("fault", ["error", "hang"])
+def test_an_outage_of_the_previous_engine(previous, clock, fault, caplog):
+    keys = [write(previous(), **FIELDS) for _ in range(3)]
+    browsing, entering, leaving = map(browser_with, keys)
+    repaired = threading.Event()
+
+    def fail(_cache, key, **_options):
+        if fault == "hang":
+            repaired.wait(DEADLINE_S)
+        raise ConnectionError(key)
+
+    with instance(clock, PREVIOUS_TIMEOUT=0.05), mock.patch.object(LocMemCache, "make_and_validate_key", fail):
+        assert visit(browsing, ["set", "csrf", 1]) == visit(browsing) == {"csrf": 1}
+        visit(entering, ["login", 2])
+        assert visit(entering)[USER] == "2"
+        visit(leaving, ["load"], ["logout"])
+        repaired.set()
+    assert visit(browsing) == FIELDS
+    assert [SessionStore().exists(key) for key in keys] == [True, False, False]
+    assert "previous session engine failed" in caplog.text
+    assert not any(key in caplog.text for key in keys)
+
+
+@only("db")
+def test_a_rejected_adoption_is_logged_and_keeps_the_session(key, caplog):
+    client = browser_with(key)
+    get_client().set_policy(sojourn.Policy(adopted_ids_allowed=False))
+    assert visit(client) == {}
+    assert "ADOPTED_ID_REFUSED" in caplog.text
+    get_client().set_policy(sojourn.Policy())
+    assert visit(client) == FIELDS
+
+
+@only("db")
+def test_adoption_ends_after_the_absolute_timeout(key, caplog):
+    with instance(timedelta(days=-91)):
+        assert SessionStore(key).load() == SessionStore(key).load() == {}
+    assert caplog.text.count("remove PREVIOUS_ENGINE") == 1
+
+
+@only("db")
+def test_adoption_inside_a_transaction(previous):
+    with transaction.atomic():
+        assert SessionStore(write(previous(), **FIELDS)).load() == FIELDS
+
+
+@only("db")
+def test_adoption_and_logout_while_the_other_region_is_down(previous, key):
+    ended = write(previous(), **FIELDS)
+    with partition():
+        assert SessionStore(key).load() == FIELDS
+        SessionStore().delete(ended)
+        restore(previous, ended)
+        assert SessionStore(ended).load() == {}
