@@ -169,6 +169,12 @@ impl Error {
         }
     }
 
+    /// Returns true if no reachable replica has the session, but an unreachable one may.
+    #[cfg(any(feature = "tower-sessions", feature = "web"))]
+    pub(crate) fn is_session_unreachable(&self) -> bool {
+        matches!(self, Self::NotYet(_)) || self.reason() == "SESSION_INCOMPLETE"
+    }
+
     pub(crate) fn unavailable(message: impl Into<String>) -> Self {
         Self::Unavailable(Details::from_message(message))
     }

@@ -6,6 +6,7 @@ mod logout_retries;
 mod record;
 mod record_data;
 mod save_history;
+mod successor;
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,10 +21,9 @@ use crate::error::Error;
 use crate::model::SessionId;
 use fingerprint::SessionFingerprint;
 use logout_retries::LogoutRetrier;
-use record::{
-    LoadedSessionSnapshot, changes_for_new_session, record_from_session, take_loaded_session_snapshot,
-};
+use record::{LoadedSessionSnapshot, changes_for_new_session, take_loaded_session_snapshot};
 use save_history::SavedSessionFingerprintCache;
+use successor::{SUCCESSOR_REVOCATION_REASON, id_and_successors, is_placeholder};
 
 pub use cookie_age::CookieAge;
 
@@ -53,8 +53,10 @@ const DELETE_REVOCATION_REASON: &str = "deleted";
 ///   beyond `f64`, or 128 levels of nesting), it is loaded as a string that contains the document. Values
 ///   that a request does not change are preserved exactly.
 /// - `save` never resurrects a session. It fails if the session was revoked or has expired in the meantime.
-/// - `delete` revokes the session permanently, in every region. If the local region does not know the session
-///   and cannot reach the others, `delete` succeeds and is retried in the background for up to ten minutes.
+/// - `delete` revokes the session permanently, in every region. If a node cannot accept that yet because it
+///   does not know the session, `delete` succeeds and is retried in the background for up to ten minutes.
+/// - A session that may exist only in an unreachable region loads as empty, and the browser keeps its cookie.
+///   Saving data to it, or calling `cycle_id`, revokes it and starts a new session.
 /// - The framework generates session IDs, so the namespace must allow adopted IDs.
 /// - The most recently saved expiry becomes the session's idle timeout, whether it is longer or shorter than
 ///   before. It is rounded up to whole seconds and limited by the namespace's policy. Use [`CookieAge`] to
@@ -116,28 +118,30 @@ impl SojournStore {
         Ok(())
     }
 
-    async fn load_if_live(&self, id: &Id) -> Result<Option<Record>, Error> {
-        match self.client.get(&self.namespace, &to_session_id(id)).await {
-            Ok(read) => record_from_session(*id, &read.session).map(Some),
-            Err(error) if error.is_gone() => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
     async fn save_changes(&self, record: &Record) -> Result<(), Error> {
         let mut data = record.data.clone();
-        let loaded = take_loaded_session_snapshot(&mut data);
+        let (mut id, loaded) = if let Some(loaded) = take_loaded_session_snapshot(&mut data) {
+            (record.id, loaded)
+        } else {
+            // The application cleared the record, which also removed the baseline. Use the stored session instead.
+            let mut stored = self.read_record(record.id).await?;
+            (stored.id, take_loaded_session_snapshot(&mut stored.data).unwrap_or_default())
+        };
+        let last_save = self.last_save_cache.last_saved_fingerprint(record);
+        if is_placeholder(&loaded) {
+            // With `with_always_save`, mere browsing saves too. Clearing the record, in contrast, may be a logout.
+            let was_cleared = record.data.is_empty();
+            if data.is_empty() && last_save.is_none() && !was_cleared {
+                return Ok(());
+            }
+            id = self.start_over(id, record.expiry_date).await?;
+        }
         // Compare against this request's previous save if there was one, and otherwise against what it
         // loaded.
-        let fingerprint = match (self.last_save_cache.last_saved_fingerprint(record), loaded) {
-            (Some(saved), _) => saved,
-            (None, Some(base)) => Arc::new(SessionFingerprint::new(&base.attributes, base.idle_timeout_ms)),
-            // The application cleared the record, which also removed the baseline. Compare against the stored
-            // session instead.
-            (None, None) => Arc::new(self.read_and_fingerprint_session(&record.id).await?),
-        };
+        let fingerprint = last_save
+            .unwrap_or_else(|| Arc::new(SessionFingerprint::new(&loaded.attributes, loaded.idle_timeout_ms)));
         let changes = fingerprint.changes_needed_to_match(&data)?;
-        let id = to_session_id(&record.id);
+        let id = to_session_id(&id);
         let idle_timeout_ms = ms_until_expiry(record.expiry_date);
         // Send the idle timeout only if this request changed it, so that a concurrent request's change is not
         // overwritten.
@@ -162,12 +166,6 @@ impl SojournStore {
             cookie_age::cap_session_expiry(expires_after_ms);
         }
         Ok(())
-    }
-
-    async fn read_and_fingerprint_session(&self, id: &Id) -> Result<SessionFingerprint, Error> {
-        let read = self.client.get(&self.namespace, &to_session_id(id)).await?;
-        let baseline = LoadedSessionSnapshot::from_session(&read.session);
-        Ok(SessionFingerprint::new(&baseline.attributes, baseline.idle_timeout_ms))
     }
 }
 
@@ -203,24 +201,28 @@ impl SessionStore for SojournStore {
     }
 
     async fn load(&self, id: &Id) -> session_store::Result<Option<Record>> {
-        self.load_if_live(id).await.map_err(|error| to_store_error(&error))
+        match self.read_record(*id).await {
+            Ok(record) => Ok(Some(record)),
+            Err(error) if error.is_gone() => Ok(None),
+            Err(error) => Err(to_store_error(&error)),
+        }
     }
 
     async fn delete(&self, id: &Id) -> session_store::Result<()> {
-        match self.client.revoke(&self.namespace, &to_session_id(id), DELETE_REVOCATION_REASON).await {
-            Ok(_) | Err(Error::NotFound | Error::Revoked(_)) => Ok(()),
-            Err(Error::NotYet(_)) => {
-                // This region does not know the session and cannot reach the others. Failing here would also
-                // break logins, which delete the old ID, so retry in the background.
-                self.logout_retries.spawn_retry(
-                    self.client.clone(),
-                    self.namespace.clone(),
-                    to_session_id(id),
-                );
-                Ok(())
+        for id in id_and_successors(*id) {
+            let id = to_session_id(&id);
+            match self.client.revoke(&self.namespace, &id, DELETE_REVOCATION_REASON).await {
+                Ok(revoked) if revoked.reason == SUCCESSOR_REVOCATION_REASON => {}
+                Ok(_) | Err(Error::NotFound | Error::Revoked(_)) => break,
+                Err(error) if error.is_session_unreachable() => {
+                    // Failing here would also break logins, which delete the old ID, so retry in the background.
+                    self.logout_retries.spawn_retry(self.client.clone(), self.namespace.clone(), id);
+                    break;
+                }
+                Err(error) => return Err(to_store_error(&error)),
             }
-            Err(error) => Err(to_store_error(&error)),
         }
+        Ok(())
     }
 }
 

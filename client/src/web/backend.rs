@@ -30,7 +30,7 @@ pub(super) enum SessionLookupResult {
 /// which selects one reason when a request has several invalid cookies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum InvalidSessionReason {
-    /// The session is unknown or has expired.
+    /// The session is unknown or has expired, as far as the reachable regions can tell.
     NotFound,
     /// The session was revoked, or its ID was rotated, before the request was sent.
     EndedBeforeRequest,
@@ -68,8 +68,7 @@ impl SessionBackend {
     /// Reads the session whose ID is in `cookie`.
     ///
     /// The read first waits for the user's earlier writes, which the cookie's causal token identifies. If
-    /// they do not arrive in time, it uses the state that the local region has. If the region does not have
-    /// the session at all, returns an error, because the session may still be replicating.
+    /// they do not arrive in time, it uses the state that the local region has.
     pub(super) async fn look_up_session(&self, cookie: &CookiePayload) -> Result<SessionLookupResult, Error> {
         let get = || self.client.get(&self.config.namespace, &cookie.session_id);
         if cookie.causal_token.as_bytes().is_empty() {
@@ -78,10 +77,7 @@ impl SessionBackend {
         match get().after(&cookie.causal_token).timeout_ms(self.config.token_wait_ms).await {
             // The causal token is not from this cluster, so read without it.
             Err(Error::InvalidArgument(_)) => self.classify_read_result(get().await),
-            Err(wait_error) if may_succeed_without_causal_token(&wait_error) => match get().await {
-                Err(Error::NotFound) => Err(wait_error),
-                outcome => self.classify_read_result(outcome),
-            },
+            Err(error) if may_succeed_without_causal_token(&error) => self.classify_read_result(get().await),
             outcome => self.classify_read_result(outcome),
         }
     }
@@ -93,6 +89,10 @@ impl SessionBackend {
                 Ok(SessionLookupResult::Invalid(InvalidSessionReason::IdReplacedWithinGracePeriod))
             }
             Err(Error::NotFound | Error::InvalidArgument(_)) => {
+                Ok(SessionLookupResult::Invalid(InvalidSessionReason::NotFound))
+            }
+            // An error would also block the login page for as long as the other region is down.
+            Err(error) if error.is_session_unreachable() => {
                 Ok(SessionLookupResult::Invalid(InvalidSessionReason::NotFound))
             }
             Err(error @ (Error::Revoked(_) | Error::Rotated(_))) => {
@@ -183,13 +183,13 @@ impl SessionBackend {
         }
     }
 
-    /// Revokes the session in `cookie` if it is live. A logout calls this for each extra session cookie that
-    /// the browser sent. If the session cannot be read, it is skipped without an error, because this request
-    /// was not using it.
-    pub(super) async fn log_out_if_live(&self, cookie: &CookiePayload) -> Result<(), Error> {
-        match self.look_up_session(cookie).await {
-            Ok(SessionLookupResult::Live(_)) => self.log_out(cookie).await,
-            Ok(SessionLookupResult::Invalid(_)) | Err(_) => Ok(()),
+    /// Revokes the session of a cookie that the request has not loaded, and that may exist only in an unreachable
+    /// region. The request has no causal token, whose writes may never arrive.
+    pub(super) async fn log_out_unloaded(&self, cookie: &CookiePayload) -> Result<(), Error> {
+        let call = self.client.revoke(&self.config.namespace, &cookie.session_id, REVOCATION_REASON_LOGOUT);
+        match at_level!(call, self.config.logout).await {
+            Err(error) if error.is_gone() || matches!(error, Error::InvalidArgument(_)) => Ok(()),
+            outcome => outcome.map(drop),
         }
     }
 

@@ -50,7 +50,7 @@ pub struct SessionConfig {
     pub touch_after_percent: u8,
     /// How long a read waits for the user's earlier writes to reach the local region, in milliseconds. The
     /// causal token in the cookie identifies those writes. After this wait, the request uses the state that
-    /// the region has. If the region does not have the session at all, the read fails. Must be 1 to 60,000.
+    /// the region has. If it does not have the session, the visitor is anonymous. Must be 1 to 60,000.
     /// Default: 500.
     pub token_wait_ms: u32,
     /// The grace period after a session ID changes, in milliseconds. During it, the browser may still send

@@ -15,9 +15,6 @@ pub(super) enum CookieSelection {
         /// True if the selected cookie was signed or encrypted with a key other than the newest, so it should
         /// be reissued.
         uses_old_secret_key: bool,
-        /// The other session cookies that the browser sent (same name, but a different domain or path),
-        /// excluding those known to be invalid.
-        other_session_cookies: Vec<CookiePayload>,
     },
     /// None of the cookies contains the ID of a live session.
     NoLiveSession(InvalidSessionReason),
@@ -27,12 +24,14 @@ impl SessionBackend {
     /// Looks up the session of each cookie in order, and selects the first cookie whose session is live. If a
     /// lookup fails, continues with the next cookie, and treats the skipped session as possibly live.
     ///
+    /// Also returns the cookies that were not selected, except those whose sessions are known to have ended.
+    ///
     /// # Errors
     /// Fails if no session is known to be live and at least one lookup failed.
     pub(super) async fn select_cookie_with_live_session(
         &self,
         cookies: Vec<RequestCookie>,
-    ) -> Result<CookieSelection, Error> {
+    ) -> Result<(CookieSelection, Vec<CookiePayload>), Error> {
         let mut reason = InvalidSessionReason::NotFound;
         let mut failure = None;
         let mut other_session_cookies = Vec::new();
@@ -53,11 +52,11 @@ impl SessionBackend {
                         session,
                         was_id_rotated_by_other_request,
                     });
-                    return Ok(CookieSelection::LiveSessionFound {
-                        session: live,
-                        uses_old_secret_key,
-                        other_session_cookies,
-                    });
+                    let selection = CookieSelection::LiveSessionFound { session: live, uses_old_secret_key };
+                    return Ok((selection, other_session_cookies));
+                }
+                Ok(SessionLookupResult::Invalid(InvalidSessionReason::NotFound)) => {
+                    other_session_cookies.push(payload)
                 }
                 Ok(SessionLookupResult::Invalid(this_reason)) => reason = reason.max(this_reason),
                 Err(error) => {
@@ -66,6 +65,6 @@ impl SessionBackend {
                 }
             }
         }
-        failure.map_or(Ok(CookieSelection::NoLiveSession(reason)), Err)
+        failure.map_or(Ok((CookieSelection::NoLiveSession(reason), other_session_cookies)), Err)
     }
 }

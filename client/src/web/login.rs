@@ -1,5 +1,7 @@
 //! Logins and logouts, which are written immediately instead of when the handler returns.
 
+use futures::future::join_all;
+
 use super::error::{NotSaved, WebError};
 use super::request_session::RequestSession;
 use super::state::{CookieChange, LiveSession, SessionStatus};
@@ -101,21 +103,20 @@ impl RequestSession {
         self.load_session_with_lock_held().await?;
         let cookie = match &self.state().status {
             SessionStatus::IdReplacedByRecentLogin => return Err(WebError::Superseded),
-            SessionStatus::Live(live) => live.cookie_payload(),
-            SessionStatus::NoSession | SessionStatus::NotLoaded(_) => return Ok(()),
+            SessionStatus::Live(live) => Some(live.cookie_payload()),
+            SessionStatus::NoSession | SessionStatus::NotLoaded(_) => None,
         };
-        match self.backend.log_out(&cookie).await {
-            Err(error) if self.backend.was_session_id_recently_replaced(&error) => {
-                return Err(WebError::Superseded);
+        if let Some(cookie) = cookie {
+            match self.backend.log_out(&cookie).await {
+                Err(error) if self.backend.was_session_id_recently_replaced(&error) => {
+                    return Err(WebError::Superseded);
+                }
+                outcome => outcome?,
             }
-            outcome => outcome?,
         }
-        // Also revoke the sessions of the other cookies. The next request would send them, and one might be
-        // logged in.
+        // Any of the other cookies might be logged in, here or in an unreachable region.
         let other_cookies = std::mem::take(&mut self.state().other_session_cookies);
-        for other in &other_cookies {
-            self.backend.log_out_if_live(other).await?;
-        }
-        Ok(())
+        let logouts = other_cookies.iter().map(|other| self.backend.log_out_unloaded(other));
+        Ok(join_all(logouts).await.into_iter().collect::<Result<(), Error>>()?)
     }
 }

@@ -72,12 +72,13 @@ impl RequestSession {
     /// Returns true only if the session has just ended, possibly after the browser sent this request.
     pub(super) async fn load_session_with_lock_held(&self) -> Result<bool, WebError> {
         let Some(cookies) = self.state().cookies_to_look_up() else { return Ok(false) };
-        let selection = self.backend.select_cookie_with_live_session(cookies).await?;
+        let (selection, other_session_cookies) =
+            self.backend.select_cookie_with_live_session(cookies).await?;
         let mut state = self.state();
+        state.other_session_cookies = other_session_cookies;
         match selection {
-            CookieSelection::LiveSessionFound { session, uses_old_secret_key, other_session_cookies } => {
-                (state.status, state.other_session_cookies) =
-                    (SessionStatus::Live(session), other_session_cookies);
+            CookieSelection::LiveSessionFound { session, uses_old_secret_key } => {
+                state.status = SessionStatus::Live(session);
                 if uses_old_secret_key {
                     state.cookie_change = CookieChange::Set;
                 }

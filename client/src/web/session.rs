@@ -213,9 +213,7 @@ impl WebSession {
     /// Buffered changes are discarded. If the browser sent several session cookies, from different domains or
     /// paths, all of their sessions are revoked. Without a session, this does nothing.
     ///
-    /// If the session has not yet replicated to this region, the logout waits for it, using the causal token
-    /// in the cookie. With `token_bytes_max` set to 0 there is no token, and the node looks the session up in
-    /// the other regions instead.
+    /// A session that this region does not know is revoked too, because an unreachable region may have it.
     ///
     /// # Errors
     /// Fails if the revocation was not confirmed. The cookie is still removed, and a successful response is

@@ -48,8 +48,8 @@ pub(super) enum CookieChange {
 
 pub(super) struct RequestSessionState {
     pub(super) status: SessionStatus,
-    /// The session cookies that the browser sent in addition to the selected one, and whose sessions may also
-    /// be live. They have the same name but a different domain or path.
+    /// The session cookies that were not selected, but whose sessions may be live. They were set for another
+    /// domain or path, or their sessions are unknown and may exist in an unreachable region.
     ///
     /// While there are any, an ended session's cookie is not removed. The server cannot tell which cookie a
     /// removal would affect, and it might be one of these.
