@@ -10,7 +10,8 @@ const description = await (await fetch(`${urls.eu}/openapi.json`)).json();
 const validator = new Validator();
 const verdict = await validator.validate(structuredClone(description));
 const ajv = new Ajv({ strict: false, validateFormats: false });
-const called = new Set();
+// For each path that was called, a request with only the required fields.
+const called = new Map();
 
 /** Forbids unlisted properties everywhere, so that a field that is missing from the description is an error. */
 function closed(schema) {
@@ -28,11 +29,17 @@ function assertMatches(content, value, what) {
 /** Sends a request, and validates it and its response. */
 async function call(paths, method, request, expectedStatus = 200) {
   const { requestBody, responses } = paths[`/${method}`].post;
+  const { required = [] } = requestBody.content["application/json"].schema;
+  // These two return an empty result instead of an error.
+  for (const name of /BatchGet|Introspect/.test(method) ? [] : required) {
+    const { body } = await post("eu", method, { ...request, [name]: undefined });
+    assert.equal(body.code, "invalid_argument", `${method} does not require ${name}`);
+  }
   const { status, body } = await post("eu", method, request);
   assert.equal(status, expectedStatus, `${method}: ${body.message}`);
   assertMatches(requestBody.content, request, `request of ${method}`);
   assertMatches((responses[status] ?? responses.default).content, body, `response of ${method}`);
-  called.add(`/${method}`);
+  called.set(`/${method}`, Object.fromEntries(required.map((name) => [name, request[name]])));
   return body;
 }
 
@@ -86,5 +93,12 @@ test("real requests, responses and errors match the schemas, for every method", 
   await directory("EndNamespace", { namespace });
 
   const described = Object.keys(paths).filter((path) => path.startsWith("/sojourn."));
-  assert.deepEqual([...called].sort(), described.sort());
+  assert.deepEqual([...called.keys()].sort(), described.sort());
+  for (const [path, request] of [...called]) {
+    // An update needs either `changes` or `touch`.
+    if (path.endsWith("/Update")) request.touch = true;
+    const live = request.sessionId && !request.token ? await create() : {};
+    const { body } = await post("eu", path.slice(1), { ...request, ...live });
+    assert.notEqual(body.code, "invalid_argument", `${path} requires more: ${body.message}`);
+  }
 });

@@ -1,9 +1,13 @@
 //! Converts requests from their Connect encodings to binary protobuf.
 
 use prost::Message;
-use prost_reflect::{DynamicMessage, MessageDescriptor};
-use sojourn_base::status::{Failure, Reason};
+use prost_reflect::MessageDescriptor;
+use serde::de::DeserializeSeed;
+use serde_path_to_error::Track;
+use sojourn_base::status::Failure;
 
+use super::duplicate_keys::UniqueKeys;
+use super::json_error::invalid_json;
 use super::json_size::check_json_size;
 use crate::response::JSON;
 
@@ -39,45 +43,28 @@ impl Codec {
             return Ok(body.to_vec());
         }
         check_json_size(body)?;
-        let message = parse_json(descriptor.clone(), body);
-        Ok(message.map_err(|error| invalid_body(&descriptor, &describe(&error)))?.encode_to_vec())
+        // Windows tools start a file with a byte order mark, which RFC 8259 allows a parser to ignore.
+        let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+        let message = parse_json(descriptor.clone(), &descriptor, body)?;
+        parse_json(UniqueKeys(&descriptor), &descriptor, body)?;
+        Ok(message.encode_to_vec())
     }
 }
 
-pub(super) fn invalid_body(descriptor: &MessageDescriptor, problem: &str) -> Failure {
-    Failure::new(Reason::InvalidField, format!("the body is not a valid {}: {problem}", descriptor.name()))
-        .with_metadata("field", "body")
-        .with_metadata("allowed", descriptor.full_name())
-}
-
-fn parse_json(descriptor: MessageDescriptor, body: &[u8]) -> Result<DynamicMessage, serde_json::Error> {
-    // Windows tools start a file with a byte order mark, which RFC 8259 allows a parser to ignore.
-    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+fn parse_json<'de, Seed: DeserializeSeed<'de> + Clone>(
+    seed: Seed,
+    descriptor: &MessageDescriptor,
+    body: &'de [u8],
+) -> Result<Seed::Value, Failure> {
     let mut json = serde_json::Deserializer::from_slice(body);
-    let message = DynamicMessage::deserialize(descriptor, &mut json)?;
-    json.end()?;
-    Ok(message)
-}
-
-/// Describes a JSON error without the offending value, which the parser's message quotes. It could be a session
-/// ID or user data.
-fn describe(error: &serde_json::Error) -> String {
-    let message = error.to_string();
-    // Syntax errors have fixed messages.
-    if !error.is_data() {
-        return message;
-    }
-    // Shorter than any session ID, so an ID that is used as a field name is not repeated.
-    let is_field_name =
-        |name: &&str| name.len() < 22 && name.chars().all(|it| it.is_ascii_alphabetic() || it == '_');
-    let problem = match message.strip_prefix("unrecognized field name '") {
-        Some(rest) => match rest.split('\'').next().filter(is_field_name) {
-            Some(name) => format!("unknown field `{name}`"),
-            None => "unknown field".to_owned(),
-        },
-        None => "a value has the wrong type or format".to_owned(),
-    };
-    format!("{problem} at line {} column {}", error.line(), error.column())
+    let parsed = seed.clone().deserialize(&mut json).and_then(|value| json.end().map(|()| value));
+    parsed.map_err(|error| {
+        // Tracking the path allocates for every key, so only an invalid request pays for it.
+        let mut track = Track::new();
+        let mut json = serde_json::Deserializer::from_slice(body);
+        drop(seed.deserialize(serde_path_to_error::Deserializer::new(&mut json, &mut track)));
+        invalid_json(descriptor, &error, &track.path())
+    })
 }
 
 #[cfg(test)]

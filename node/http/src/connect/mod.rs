@@ -1,9 +1,12 @@
 //! Serves unary requests of the Connect protocol, by converting them to gRPC and back.
 
 mod codec;
+mod duplicate_keys;
+mod json_error;
 mod json_size;
 mod json_writer;
 mod openapi;
+mod required_fields;
 mod schema;
 
 use bytes::Bytes;
@@ -18,7 +21,8 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
-use self::codec::{Codec, invalid_body};
+use self::codec::Codec;
+use self::json_error::invalid_body;
 pub(crate) use self::schema::Schema;
 use crate::connection::ConnectionState;
 use crate::response::{self, Response};

@@ -5,14 +5,26 @@ use std::collections::BTreeMap;
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::{Value, json};
 
+use super::required_fields::RequiredFields;
 use super::schema::{Schema, is_unary};
 use crate::response::JSON;
 
 const ERROR_SCHEMA_NAME: &str = "Error";
 
+/// The message schemas that have been generated so far.
+#[derive(Default)]
+struct Schemas {
+    by_name: BTreeMap<String, Value>,
+    required: RequiredFields,
+}
+
 impl Schema {
     pub(crate) fn openapi_json(&self) -> String {
-        let mut schemas = BTreeMap::from([(ERROR_SCHEMA_NAME.to_owned(), error_schema())]);
+        let mut schemas = Schemas::default();
+        schemas.by_name.insert(ERROR_SCHEMA_NAME.to_owned(), error_schema());
+        for method in self.methods.values() {
+            schemas.required.add_method(&method.input(), &method.output());
+        }
         let paths: BTreeMap<&String, Value> = self
             .methods
             .iter()
@@ -31,14 +43,14 @@ impl Schema {
             "paths": paths,
             "components": {
                 "securitySchemes": { "apiKey": { "type": "http", "scheme": "bearer" } },
-                "schemas": schemas,
+                "schemas": schemas.by_name,
             },
         });
         format!("{document:#}\n")
     }
 }
 
-fn operation(method: &MethodDescriptor, schemas: &mut BTreeMap<String, Value>) -> Value {
+fn operation(method: &MethodDescriptor, schemas: &mut Schemas) -> Value {
     let service = method.parent_service();
     let content = |schema: Value| json!({ JSON: { "schema": schema } });
     json!({
@@ -60,23 +72,27 @@ fn operation(method: &MethodDescriptor, schemas: &mut BTreeMap<String, Value>) -
 }
 
 /// Adds a message and the messages that it uses to `schemas`, and returns a reference to it.
-fn add_message(message: &MessageDescriptor, schemas: &mut BTreeMap<String, Value>) -> Value {
+fn add_message(message: &MessageDescriptor, schemas: &mut Schemas) -> Value {
     let name = message.full_name();
-    if !schemas.contains_key(name) {
+    if !schemas.by_name.contains_key(name) {
         // The placeholder ends the recursion if a message contains itself.
-        schemas.insert(name.to_owned(), Value::Null);
+        schemas.by_name.insert(name.to_owned(), Value::Null);
         let properties: BTreeMap<String, Value> = message
             .fields()
             .map(|field| (field.json_name().to_owned(), field_schema(&field, schemas)))
             .collect();
         let description = comment(&message.parent_file(), message.path());
-        let schema = json!({ "type": "object", "description": description, "properties": properties });
-        schemas.insert(name.to_owned(), schema);
+        let mut schema = json!({ "type": "object", "description": description, "properties": properties });
+        let required: Vec<_> = message.fields().filter(|field| schemas.required.contains(field)).collect();
+        if !required.is_empty() {
+            schema["required"] = required.iter().map(FieldDescriptor::json_name).collect();
+        }
+        schemas.by_name.insert(name.to_owned(), schema);
     }
     reference(name)
 }
 
-fn field_schema(field: &FieldDescriptor, schemas: &mut BTreeMap<String, Value>) -> Value {
+fn field_schema(field: &FieldDescriptor, schemas: &mut Schemas) -> Value {
     let mut schema = match field.kind() {
         Kind::Message(entry) if field.is_map() => {
             let values = kind_schema(entry.map_entry_value_field().kind(), schemas);
@@ -89,7 +105,7 @@ fn field_schema(field: &FieldDescriptor, schemas: &mut BTreeMap<String, Value>) 
     schema
 }
 
-fn kind_schema(kind: Kind, schemas: &mut BTreeMap<String, Value>) -> Value {
+fn kind_schema(kind: Kind, schemas: &mut Schemas) -> Value {
     match kind {
         Kind::Message(message) => add_message(&message, schemas),
         Kind::Enum(values) => {
@@ -101,11 +117,13 @@ fn kind_schema(kind: Kind, schemas: &mut BTreeMap<String, Value>) -> Value {
         Kind::Bytes => json!({ "type": "string", "contentEncoding": "base64" }),
         Kind::Double | Kind::Float => json!({ "type": "number" }),
         Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => json!({ "type": "integer", "format": "int32" }),
-        Kind::Uint32 | Kind::Fixed32 => json!({ "type": "integer", "minimum": 0 }),
-        Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => {
-            json!({ "type": ["string", "integer"], "format": "int64" })
+        // Without a format, generators choose a signed 32-bit type.
+        Kind::Uint32 | Kind::Fixed32 => {
+            json!({ "type": "integer", "format": "int64", "minimum": 0, "maximum": u32::MAX })
         }
-        Kind::Uint64 | Kind::Fixed64 => json!({ "type": ["string", "integer"], "format": "uint64" }),
+        // Requests may also use numbers, but generators cannot handle the union.
+        Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => json!({ "type": "string", "pattern": "^-?[0-9]+$" }),
+        Kind::Uint64 | Kind::Fixed64 => json!({ "type": "string", "pattern": "^[0-9]+$" }),
     }
 }
 
