@@ -11,6 +11,8 @@ static_resources:
                 "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
                 stat_prefix: site
                 use_remote_address: true
+                # The handshake passes through the same filters as any other request.
+                upgrade_configs: [{upgrade_type: websocket}]
                 http_filters:
                   # Remove forged identity headers on every route, including those without a session check. The
                   # pattern also covers Sojourn_User, which WSGI and CGI applications cannot tell from Sojourn-User.

@@ -90,3 +90,13 @@ tests:
       - expr: count by (instance) (ALERTS{alertname="SojournRegionHasNoMajority", alertstate="firing"})
         eval_time: 2m
         exp_samples: [{labels: '{instance="eu-3"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'sojourn_oidc_provider_healthy{instance="eu-1", provider="broken"}', values: '0x10'}
+      - {series: 'sojourn_oidc_provider_healthy{instance="eu-1", provider="restarting"}', values: '1x7 0 0 0'}
+      - {series: 'sojourn_oidc_logouts_total{instance="eu-1", provider="lost", outcome="failed"}', values: '0 0 1x8'}
+      - {series: 'sojourn_oidc_logouts_total{instance="eu-1", provider="forged", outcome="rejected"}', values: '0+9x10'}
+    promql_expr_test:
+      - expr: count by (provider) (ALERTS{alertname="SojournOidcLogoutsFail", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{provider="broken"}', value: 1}, {labels: '{provider="lost"}', value: 1}]

@@ -105,6 +105,17 @@ groups:
           summary: Node {{ $labels.instance }} is overloaded and is rejecting requests
           remedy: Add a node to the region, or rate-limit the client that causes the load.
           runbook_url: docs/operate/alerts.md#sojournoverloaded
+      - alert: SojournOidcLogoutsFail
+        # Ignores the outcome "rejected", which anyone can cause.
+        expr: >-
+          sum by (instance, provider) (sojourn_oidc_provider_healthy) == 0
+          or sum by (instance, provider) (increase(sojourn_oidc_logouts_total{outcome="failed"}[15m])) > 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: Node {{ $labels.instance }} may be losing logouts from OIDC provider {{ $labels.provider }}
+          remedy: Run `sojourn doctor`, and search the node's log for the provider's name.
+          runbook_url: docs/operate/alerts.md#sojournoidclogoutsfail
       - alert: SojournSessionsExpireFast
         # Compares the current rate of idle timeouts with the rate at the same time yesterday.
         expr: >-

@@ -86,7 +86,15 @@ pub(crate) async fn check_node_setup(
         problems.extend(certificate_problems.map(|error| format!("{}: {error}", grants_file.display())));
     }
     problems.extend(crate::http_port::read_api_keys(config).err().map(|error| error.to_string()));
-    problems.extend(HttpPortFiles::load(&config.http).err().map(|error| error.to_string()));
+    match HttpPortFiles::load(&config.http) {
+        // These are only warnings, because a node serves sessions without its providers.
+        Ok(files) => {
+            for problem in files.check_providers(&env).await {
+                report(format!("warning: {problem}"));
+            }
+        }
+        Err(error) => problems.push(error.to_string()),
+    }
     problems.extend(tls.as_ref().err().map(ToString::to_string));
     let unwritable = find_unwritable_paths(config);
     match permissions {

@@ -1,7 +1,7 @@
 //! Starts the HTTP port, which serves clients that have an API key.
 
 use sojourn_base::env::{Environment, Listener};
-use sojourn_config::Config;
+use sojourn_config::{Config, ConfigExtensions};
 use sojourn_http::{HttpPortFiles, HttpServer, HttpServerDependencies};
 use sojourn_service::access::ApiKeyFile;
 use tokio_util::sync::CancellationToken;
@@ -30,6 +30,7 @@ pub(crate) async fn prepare(config: &Config, env: &Environment) -> Result<Option
 /// Opens the port, and serves it until `stopping` is canceled.
 pub(crate) async fn start(
     parts: HttpServerDependencies<'_>,
+    extensions: &ConfigExtensions,
     stopping: CancellationToken,
 ) -> Result<(), RunError> {
     let env = parts.env.clone();
@@ -37,7 +38,7 @@ pub(crate) async fn start(
     env.spawn.spawn_worker(
         "http.accept",
         stopping.clone(),
-        Box::pin(HttpServer::new(parts)?.serve(listener, stopping)),
+        Box::pin(HttpServer::new(parts)?.with_extensions(extensions).serve(listener, stopping)),
     );
     Ok(())
 }

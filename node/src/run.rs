@@ -250,7 +250,8 @@ pub(crate) async fn run_with_memory_budget(
             client_buffer_budget: client_buffer_budget.clone(),
             env: env.clone(),
         };
-        if let Err(error) = http_port::start(parts, node.stream_shutdown.stopping.clone()).await {
+        if let Err(error) = http_port::start(parts, &extensions, node.stream_shutdown.stopping.clone()).await
+        {
             node.shut_down_engine_and_membership().await;
             return Err(error);
         }

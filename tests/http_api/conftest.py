@@ -18,8 +18,10 @@ NPM = [
     "@connectrpc/connect-node@2.1.2",
     "@seriousme/openapi-schema-validator@2.11.0",
     "ajv@8.21.0",
+    "express-session@1.19.0",
     "jose@6.3.1",
     "oidc-provider@8.8.1",
+    "ws@8.18.3",
 ]
 # Further providers and gateways, for the cases that the guides' configuration does not cover.
 SECURE_CONFIG = """

@@ -1,6 +1,7 @@
 """Runs nginx, Envoy or Traefik with its configuration from deploy/. Only addresses and paths are changed."""
 
 from contextlib import contextmanager
+from urllib.parse import quote
 
 from tests.support import ROOT, pages
 from tests.support.polling import wait_until
@@ -16,6 +17,7 @@ FILES = {
 }
 # Traefik needs the same health check port on all nodes, so each node has its own loopback address.
 NODE_HOSTS = {"eu-1": "127.0.0.1", "eu-2": "127.0.0.2", "eu-3": "127.0.0.3"}
+ALL_NODES_TWICE = range(2 * len(NODE_HOSTS))
 
 
 class Gateway:
@@ -77,3 +79,14 @@ class Gateway:
         status = self.request(path, headers).status
         assert status in statuses, f"status: expected one of {statuses}, got {status}"
         assert self.application.requests == [], "requests that reached the application"
+
+
+def cookie(session_id: str) -> list[tuple[str, str]]:
+    """The header that a browser sends for express-session's cookie."""
+    return [("Cookie", f"theme=dark; connect.sid={quote(f's:{session_id}.signature', safe='')}")]
+
+
+def wait_until_health_checked(gateway: Gateway) -> None:
+    """Traefik uses all nodes until their first health check has finished."""
+    what = f"{gateway.kind} uses only eu-1"
+    wait_until(what, lambda: all(gateway.request("/", []).status == 401 for _ in ALL_NODES_TWICE))

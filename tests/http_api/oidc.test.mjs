@@ -162,9 +162,7 @@ test("forged, expired, wrong-audience, wrong-issuer and ID tokens are rejected a
 test("after a key rotation, the provider's new key is accepted and its old key is rejected", async () => {
   const newKey = await generateKey("RS256");
   provider.useKeys([newKey]);
-  // The node fetches the keys at most every 5 seconds.
-  const isAccepted = async () => (await deliver(await sign({ sub: "nobody" }, newKey))).status === 200;
-  await waitUntil(isAccepted, "the node has fetched the new key");
+  assert.equal((await deliver(await sign({ sub: "nobody" }, newKey))).status, 200);
   const session = await login("donald", "eu");
   // Without a key ID, the node tries all keys that it still trusts.
   await assertRejected(await sign({ sid: session.sid }, key, { kid: undefined }), "old key");

@@ -1,5 +1,7 @@
 """Small servers that stand next to a gateway: the application, and nodes that misbehave."""
 
+import base64
+import hashlib
 import http.client
 import ssl
 import subprocess
@@ -9,6 +11,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import NamedTuple
 
 SHUTDOWN_POLL_S = 0.05
+# From RFC 6455.
+WEBSOCKET_GUID = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 
 
 class Request(NamedTuple):
@@ -28,6 +32,8 @@ class Recorder(ThreadingHTTPServer):
         self.status = status
         self.tls = tls
         self.requests = []
+        # Returns the Set-Cookie header for a POST to /login.
+        self.log_in = None
         self.closed_connections = 0
 
     def finish_request(self, request, client_address):
@@ -41,12 +47,30 @@ class RecordingHandler(BaseHTTPRequestHandler):
     def do_GET(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         self.server.requests.append(Request(self.command, self.path, self.headers, body))
+        if (self.headers["Upgrade"], self.headers.get("Connection", "").lower()) == ("websocket", "upgrade"):
+            self.echo_websocket_message()
+            return
         self.send_response(self.server.status)
+        if (self.command, self.path) == ("POST", "/login"):
+            self.send_header("Set-Cookie", self.server.log_in())
         self.send_header("Content-Length", "0")
         self.send_header("Connection", "close")
         self.end_headers()
 
     do_HEAD = do_POST = do_GET
+
+    def echo_websocket_message(self) -> None:
+        """Accepts the handshake, and returns one frame of up to 125 bytes."""
+        digest = hashlib.sha1((self.headers["Sec-WebSocket-Key"] + WEBSOCKET_GUID).encode()).digest()
+        self.protocol_version = "HTTP/1.1"
+        self.send_response(101)
+        self.send_header("Upgrade", "websocket")
+        self.send_header("Connection", "Upgrade")
+        self.send_header("Sec-WebSocket-Accept", base64.b64encode(digest).decode())
+        self.end_headers()
+        opcode, length, *mask = self.rfile.read(6)
+        message = [byte ^ mask[index % 4] for index, byte in enumerate(self.rfile.read(length & 0x7F))]
+        self.wfile.write(bytes([opcode, len(message), *message]))
 
     def log_message(self, *_):
         pass

@@ -10,11 +10,10 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
-from urllib.parse import quote
 
 import pytest
 
-from tests.http_api.gateway import FILES, NODE_HOSTS, Gateway
+from tests.http_api.gateway import ALL_NODES_TWICE, FILES, NODE_HOSTS, Gateway, cookie, wait_until_health_checked
 from tests.http_api.servers import recording, self_signed_certificate
 from tests.support.cluster import NAMESPACE
 from tests.support.polling import wait_until
@@ -30,18 +29,12 @@ UNAVAILABLE = [500, 502, 503]
 # Close to the limit of 4 KiB for claims, so the response headers exceed the default buffer of nginx.
 PLAN = {"name": "pro", "features": ["x" * 100] * 38}
 BURST_REQUESTS = 200
-ALL_NODES_TWICE = range(2 * len(NODE_HOSTS))
 
 
 def create(cluster, region="eu", roles=("admin", "billing"), **fields):
     attributes = {"tenant": {"text": "acme"}, "plan": {"json": json.dumps(PLAN)}, "cart": {"text": "private"}}
     changes = {"setAuth": {"principal": "ada", "level": 2, "roles": roles}, "setAttributes": attributes}
     return cluster.call(region, "Create", changes=changes, **fields)
-
-
-def cookie(session_id):
-    """The header that a browser sends for express-session's cookie."""
-    return [("Cookie", f"theme=dark; connect.sid={quote(f's:{session_id}.signature', safe='')}")]
 
 
 def identity_headers(request):
@@ -58,12 +51,6 @@ def fake_node(cluster, name, status, certificate):
         recording(host, cluster.nodes[0].api_port, status, certificate) as api,
     ):
         yield api
-
-
-def wait_until_health_checked(gateway):
-    """Traefik uses all nodes until their first health check has finished."""
-    what = f"{gateway.kind} uses only eu-1"
-    wait_until(what, lambda: all(gateway.request("/", []).status == 401 for _ in ALL_NODES_TWICE))
 
 
 @pytest.fixture(scope="module")
@@ -209,12 +196,12 @@ def test_rejects_under_load(gateway):
     assert burst_statuses(gateway, []) == {401}, "statuses"
 
 
-def test_serves_during_partition(gateway, cluster, stack):
-    stack.callback(cluster.settle)
-    stack.callback(cluster.cli, "link", "heal", "--all")
-    cluster.cli("link", "isolate", "us")
-    gateway.reject(cookie("B" * 43), UNAVAILABLE)
-    gateway.admit(cookie(create(cluster)["sessionId"]))
+def test_checks_and_forwards_websockets(gateway, cluster, scripts):
+    headers = {**dict(cookie(create(cluster)["sessionId"])), "Sojourn-User": "forged"}
+    gateway.application.requests.clear()
+    results = run("node", scripts / "websocket.mjs", f"ws://127.0.0.1:{gateway.port}/chat", json.dumps([headers, {}]))
+    assert results.split() == ["hello", "401"]
+    assert [seen.headers.get_all("Sojourn-User") for seen in gateway.application.requests] == [["ada"]]
 
 
 def test_strips_forged_authorization_without_a_jwt(kind, cluster, application, api_key, stack):

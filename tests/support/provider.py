@@ -34,7 +34,7 @@ class Provider(HTTPServer):
         modulus = openssl("rsa", "-in", self.key_file, "-noout", "-modulus").decode().removeprefix("Modulus=")
         return json.dumps({"keys": [{"kty": "RSA", "n": base64url(bytes.fromhex(modulus)), "e": "AQAB"}]})
 
-    def logout_token(self, sid: str) -> str:
+    def logout_token(self, sid: str, **overrides: object) -> str:
         claims = {
             "iss": self.url,
             "aud": "shop",
@@ -42,6 +42,7 @@ class Provider(HTTPServer):
             "jti": uuid.uuid4().hex,
             "sid": sid,
             "events": {"http://schemas.openid.net/event/backchannel-logout": {}},
+            **overrides,
         }
         signed = ".".join(base64url(json.dumps(part).encode()) for part in ({"alg": "RS256"}, claims))
         signature = openssl("dgst", "-sha256", "-sign", self.key_file, stdin=signed.encode())

@@ -5,10 +5,12 @@
 //! of its section. Parsing, the default text and the check of the docs all derive from the serialized defaults,
 //! so every field needs a default that TOML can represent.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::cookie_format::{ExtendedCookieFormat, extract_cookie_formats};
 use crate::{Config, ConfigError};
 
 /// Unstable. Every setting of a configuration file.
@@ -31,6 +33,9 @@ pub struct ConfigExtensions {
     pub replication: ReplicationExtensions,
     /// Further settings in `[redis]`.
     pub redis: RedisExtensions,
+    /// The cookie formats that override those of the `[[http.gateway]]` entries, by gateway name.
+    #[serde(skip)]
+    pub cookie_formats: BTreeMap<String, ExtendedCookieFormat>,
 }
 
 /// Unstable. Further settings in `[replication]`.
@@ -104,7 +109,10 @@ impl ExtendedConfig {
         let defaults = default_extensions();
         let is_extension =
             |section: &str, key: &str| defaults.get(section).and_then(|keys| keys.get(key)).is_some();
-        let (mut base, extensions): (Config, _) = sojourn_base::toml_file::parse_split(text, is_extension)?;
+        let mut text = text.to_owned();
+        let cookie_formats = extract_cookie_formats(&mut text)?;
+        let (mut base, extensions): (Config, _) = sojourn_base::toml_file::parse_split(&text, is_extension)?;
+        let extensions = ConfigExtensions { cookie_formats, ..extensions };
         base.expand_home_directory(std::env::home_dir().as_deref())?;
         base.node.expand_variables(|name| std::env::var(name).ok())?;
         base.validate()?;

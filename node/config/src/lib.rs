@@ -9,6 +9,7 @@ mod access;
 mod api;
 mod audit;
 mod compat;
+mod cookie_format;
 mod extended;
 mod http;
 mod node;
@@ -32,6 +33,8 @@ pub use access::AccessConfig;
 pub use api::ApiConfig;
 pub use audit::{AUDIT_FILE_COUNT_UPPER_BOUND, AuditConfig, AuditFailureAction};
 #[doc(hidden)]
+pub use cookie_format::ExtendedCookieFormat;
+#[doc(hidden)]
 pub use extended::{
     ConfigExtensions, ExtendedConfig, MinorityPolicy, RedisExtensions, ReplicationExtensions,
 };
@@ -45,7 +48,7 @@ pub use crate::compat::*;
 /// A node's configuration. A file may omit any setting that has a default.
 ///
 /// This struct has no field for `replication.minority` and `redis.strict_consistency`. Parsing validates them,
-/// but a node that is run from a `Config` uses their defaults.
+/// but a node that is run from a `Config` uses their defaults. The same applies to `cookie_format = "django"`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {

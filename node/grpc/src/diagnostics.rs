@@ -39,6 +39,7 @@ pub(super) fn status_warnings(
     isolation_warning
         .into_iter()
         .chain(expiry_warning)
+        .chain(handler.request_service.oidc_providers().warnings())
         .chain(
             handler
                 .coordinator

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use rustls::ServerConfig;
 use sojourn_base::env::{Environment, Listener};
 use sojourn_base::security::{NodeTls, ServerCertificate, TlsError};
 use sojourn_base::transport::{
     ClientBufferBudget, LogoutTasks, LruConnectionSlots, TransportLimits, UnauthenticatedBufferBudget,
 };
-use sojourn_config::{Config, GatewayConfig, HttpConfig};
+use sojourn_config::{Config, ConfigExtensions, HttpConfig};
 use sojourn_grpc::{GrpcApi, HttpOperations};
 use sojourn_service::access::AccessControl;
 use tokio_util::sync::CancellationToken;
@@ -19,7 +20,8 @@ use tonic::service::Routes;
 
 use crate::connect::Schema;
 use crate::connection::serve_connection;
-use crate::oidc::Provider;
+use crate::gateway::Gateway;
+use crate::oidc::{Provider, ProviderClient};
 
 /// The maximum number of connections that have not presented a valid API key. They have their own limit, so
 /// that they cannot evict the connections that have.
@@ -51,7 +53,7 @@ pub enum HttpPortError {
 pub struct HttpPortFiles {
     /// The port's own certificate, if it has one.
     pub certificate: Option<Arc<ServerCertificate>>,
-    providers: BTreeMap<String, Provider>,
+    providers: Vec<ProviderClient>,
 }
 
 impl HttpPortFiles {
@@ -63,11 +65,17 @@ impl HttpPortFiles {
         let certificate = config
             .has_own_certificate()
             .then(|| ServerCertificate::load(&config.cert_file, &config.key_file));
-        let providers = config.oidc_providers.iter().map(|it| Ok((it.name.clone(), Provider::new(it)?)));
+        let providers = config.oidc_providers.iter().map(ProviderClient::new);
         Ok(Self {
             certificate: certificate.transpose()?.map(Arc::new),
             providers: providers.collect::<Result<_, HttpPortError>>()?,
         })
+    }
+
+    /// Unstable. Contacts each OIDC provider, and describes the problems that would lose its logouts.
+    #[doc(hidden)]
+    pub async fn check_providers(&self, env: &Environment) -> Vec<String> {
+        join_all(self.providers.iter().map(|provider| provider.find_problems(env))).await.concat()
     }
 }
 
@@ -92,11 +100,11 @@ pub struct HttpServerDependencies<'a> {
 /// The state that all connections to the HTTP port share.
 pub struct HttpServer {
     pub(crate) routes: Routes,
-    pub(crate) operations: HttpOperations,
+    pub(crate) operations: Arc<HttpOperations>,
     pub(crate) schema: Schema,
     pub(crate) openapi_json: Bytes,
-    pub(crate) gateways: BTreeMap<String, GatewayConfig>,
-    pub(crate) providers: BTreeMap<String, Provider>,
+    pub(crate) gateways: BTreeMap<String, Gateway>,
+    pub(crate) providers: BTreeMap<String, Arc<Provider>>,
     pub(crate) access_control: Arc<AccessControl>,
     pub(crate) limits: TransportLimits,
     pub(crate) client_buffer_budget: Arc<ClientBufferBudget>,
@@ -119,16 +127,25 @@ impl HttpServer {
     ///
     /// # Errors
     /// Fails only if the binary was built with invalid protobuf descriptors.
-    pub fn new(parts: HttpServerDependencies<'_>) -> Result<Self, HttpPortError> {
+    pub fn new(mut parts: HttpServerDependencies<'_>) -> Result<Self, HttpPortError> {
         let config = &parts.config.http;
         let schema = Schema::load()?;
+        let operations = Arc::new(parts.grpc_api.http_operations());
+        let providers = std::mem::take(&mut parts.files.providers).into_iter().map(|client| {
+            (client.config.name.clone(), Arc::new(Provider::new(client, operations.clone(), &parts)))
+        });
+        let providers = providers.collect();
         Ok(Self {
             routes: parts.grpc_api.http_port_routes().prepare(),
-            operations: parts.grpc_api.http_operations(),
+            operations,
             openapi_json: schema.openapi_json().into(),
             schema,
-            gateways: config.gateways.iter().map(|gateway| (gateway.name.clone(), gateway.clone())).collect(),
-            providers: parts.files.providers,
+            gateways: config
+                .gateways
+                .iter()
+                .map(|gateway| (gateway.name.clone(), Gateway::new(gateway)))
+                .collect(),
+            providers,
             access_control: parts.access_control,
             limits: parts.config.transport.clone(),
             client_buffer_budget: parts.client_buffer_budget,
@@ -148,9 +165,25 @@ impl HttpServer {
         })
     }
 
+    /// Unstable. Applies the settings that [`Config`] cannot express.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_extensions(mut self, extensions: &ConfigExtensions) -> Self {
+        for (name, format) in &extensions.cookie_formats {
+            if let Some(gateway) = self.gateways.get_mut(name) {
+                gateway.cookie_format = *format;
+            }
+        }
+        self
+    }
+
     /// Accepts connections until `stopping` is canceled. Open connections then finish their requests and close.
     pub async fn serve(self, mut listener: Box<dyn Listener>, stopping: CancellationToken) {
         let server = Arc::new(self);
+        for provider in server.providers.values() {
+            let run = Box::pin(provider.clone().run(stopping.clone()));
+            server.env.spawn.spawn_worker("http.oidc_keys", stopping.clone(), run);
+        }
         while let Some(accepted) = stopping.run_until_cancelled(listener.accept()).await {
             match accepted {
                 Ok((stream, addresses)) => {

@@ -1,6 +1,7 @@
 //! The node's Prometheus metrics. A test checks them against the list in `docs/reference/metrics.md`.
 
 mod in_sync;
+mod oidc;
 mod page;
 
 use std::sync::Arc;
@@ -33,6 +34,7 @@ impl Metrics {
         let mut page = MetricsPage::default();
         let membership = self.handler.coordinator.router.membership();
         self.add_request_metrics(&mut page);
+        self.add_oidc_metrics(&mut page);
         self.add_redis_metrics(&mut page);
         let stats = self.handler.coordinator.engine.stats();
         self.add_session_metrics(&mut page, &stats).await;

@@ -2,6 +2,7 @@
 //! ForwardAuth.
 
 mod cookie;
+mod credential;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -9,12 +10,13 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::json;
+use sojourn_base::rate_limiter::RateLimiter;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_config::GatewayConfig;
+use sojourn_config::{ExtendedCookieFormat, GatewayConfig};
 use sojourn_grpc::AdmittedSession;
-use sojourn_service::service::is_well_formed_session_id;
+use sojourn_service::service::RequestPermit;
 
-use self::cookie::SessionCookie;
+use self::cookie::SessionCookies;
 use crate::connection::ConnectionState;
 use crate::response::{self, Response};
 use crate::router::API_KEY_HEADER;
@@ -23,6 +25,23 @@ use crate::server::HttpServer;
 /// The characters that are escaped in a user name or role, in addition to non-ASCII ones. Commas separate roles,
 /// and proxies trim spaces, which would turn one user's name into another's.
 const ESCAPED_IN_HEADERS: &AsciiSet = &CONTROLS.add(b'%').add(b',').add(b' ');
+
+/// One `[[http.gateway]]` entry.
+pub(crate) struct Gateway {
+    config: GatewayConfig,
+    pub(crate) cookie_format: ExtendedCookieFormat,
+    failure_log_limiter: RateLimiter,
+}
+
+impl Gateway {
+    pub(crate) fn new(config: &GatewayConfig) -> Self {
+        Self {
+            config: config.clone(),
+            cookie_format: config.cookie_format.into(),
+            failure_log_limiter: RateLimiter::default(),
+        }
+    }
+}
 
 impl HttpServer {
     pub(crate) async fn handle_gateway_check(
@@ -34,32 +53,75 @@ impl HttpServer {
         let Some(gateway) = self.gateways.get(name) else {
             return response::unsupported(StatusCode::NOT_FOUND, "no http.gateway entry has this name");
         };
-        self.check_session_cookie(connection, gateway, headers)
-            .await
-            .and_then(admission)
-            .unwrap_or_else(denial)
+        let checked = self.check_session_cookies(connection, gateway, headers).await;
+        checked.and_then(admission).unwrap_or_else(|failure| {
+            // The response has no details, so only the log can explain a failure that a retry will not fix.
+            if (has_unusable_claims(&failure) || denial_status(&failure) == StatusCode::INTERNAL_SERVER_ERROR)
+                && gateway.failure_log_limiter.try_acquire(self.env.clock.monotonic(), 1, 10).is_ok()
+            {
+                let error = failure.clone().into_error().message;
+                sojourn_base::warn!(gateway = name, error, "a gateway check failed");
+            }
+            denial(failure)
+        })
     }
 
-    async fn check_session_cookie(
+    async fn check_session_cookies(
         &self,
         connection: &ConnectionState,
-        gateway: &GatewayConfig,
+        gateway: &Gateway,
         headers: &HeaderMap,
     ) -> Result<AdmittedSession, Failure> {
         let client = self.authenticate(connection, headers.get(API_KEY_HEADER).map(HeaderValue::as_bytes))?;
-        let permit = self.operations.acquire_gateway_permit(&client.caller, gateway)?;
-        let cookie = SessionCookie::find(headers, &gateway.cookie, gateway.cookie_format);
-        let SessionCookie { session_id, causal_token } = cookie
-            .filter(|cookie| is_well_formed_session_id(&cookie.session_id))
+        let permit = self.operations.acquire_gateway_permit(&client.caller, &gateway.config)?;
+        let cookies = SessionCookies::find(headers, &gateway.config.cookie, gateway.cookie_format)
             .ok_or_else(Failure::not_found)?;
-        match self.operations.check_session(&permit, gateway, &session_id, causal_token).await {
-            // A corrupt causal token must not lock the user out, and the session ID alone is the credential.
-            Err(failure) if failure.reason() == Reason::MalformedToken => {
-                self.operations.check_session(&permit, gateway, &session_id, Bytes::new()).await
+        let causal_token = cookies.causal_token.and_then(credential::decode_causal_token);
+        let session = self.check_cookie(&permit, gateway, cookies.selected, causal_token).await?;
+        // A leftover cookie must not lock the user out. But of two live sessions, a sibling domain may have
+        // planted either.
+        for value in cookies.shadowed {
+            match self.check_cookie(&permit, gateway, value, None).await {
+                Err(failure) if is_unknown(failure.reason()) || has_ended(failure.reason()) => {}
+                Err(failure) => return Err(failure),
+                Ok(_) => return Err(Failure::not_found()),
             }
-            checked => checked,
         }
+        Ok(session)
     }
+
+    /// Checks the first session that `value` can refer to and that this region knows.
+    async fn check_cookie(
+        &self,
+        permit: &RequestPermit<'_>,
+        gateway: &Gateway,
+        value: &[u8],
+        causal_token: Option<Bytes>,
+    ) -> Result<AdmittedSession, Failure> {
+        let mut first_miss = None;
+        for credential in credential::decode(value, gateway.cookie_format) {
+            let token = causal_token.clone().or(credential.causal_token).unwrap_or_default();
+            match self.operations.check_session(permit, &gateway.config, &credential.session_id, token).await
+            {
+                Err(failure) if is_unknown(failure.reason()) => first_miss = first_miss.or(Some(failure)),
+                checked => return checked,
+            }
+        }
+        Err(first_miss.unwrap_or_else(Failure::not_found))
+    }
+}
+
+/// Returns whether no reachable replica has the session. An unreachable region may still have it.
+fn is_unknown(reason: Reason) -> bool {
+    matches!(reason, Reason::SessionNotFound | Reason::NotYet | Reason::SessionIncomplete)
+}
+
+fn has_ended(reason: Reason) -> bool {
+    matches!(reason, Reason::SessionRevoked | Reason::SessionRotated)
+}
+
+fn has_unusable_claims(failure: &Failure) -> bool {
+    failure.metadata_value("field") == Some("token_claims")
 }
 
 fn admission(session: AdmittedSession) -> Result<Response, Failure> {
@@ -83,10 +145,20 @@ fn admission(session: AdmittedSession) -> Result<Response, Failure> {
 
 /// Builds the response that rejects a request. Gateways pass it on to the browser, so it has no details.
 fn denial(failure: Failure) -> Response {
-    let status = match failure.reason() {
-        Reason::SessionNotFound | Reason::SessionRevoked | Reason::SessionRotated | Reason::LoginNeeded => {
+    let status = denial_status(&failure);
+    let error = failure.into_error();
+    response::error_with_body(status, &error, &json!({ "reason": error.reason }))
+}
+
+fn denial_status(failure: &Failure) -> StatusCode {
+    match failure.reason() {
+        // A user must reach the login page even while a region is down. The response leaves the cookie alone, so
+        // the session works again if that region returns first.
+        reason if is_unknown(reason) || has_ended(reason) || reason == Reason::LoginNeeded => {
             StatusCode::UNAUTHORIZED
         }
+        // Omitting a claim could grant access that it would deny, and neither a retry nor a login helps.
+        _ if has_unusable_claims(failure) => StatusCode::FORBIDDEN,
         // The gateway is at fault. Status 401 would send its users to the login page in a loop.
         Reason::BadApiKey | Reason::NotGranted => StatusCode::FORBIDDEN,
         reason => match response::connect_code_and_status(reason.code()).1 {
@@ -95,9 +167,7 @@ fn denial(failure: Failure) -> Response {
             | StatusCode::GATEWAY_TIMEOUT) => status,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         },
-    };
-    let error = failure.into_error();
-    response::error_with_body(status, &error, &json!({ "reason": error.reason }))
+    }
 }
 
 #[cfg(test)]
@@ -125,12 +195,14 @@ mod tests {
     }
 
     #[test]
-    fn no_failure_admits_and_only_an_ended_session_asks_for_a_login() {
+    fn no_failure_admits_and_only_a_missing_session_asks_for_a_login() {
         let status = |reason: &Reason| denial(Failure::new(*reason, "")).status().as_u16();
         assert!(Reason::ALL.iter().all(|reason| [401, 403, 429, 500, 503, 504].contains(&status(reason))));
         assert_eq!(
-            [Reason::SessionRevoked, Reason::NotYet, Reason::BadApiKey].each_ref().map(status),
-            [401, 503, 403]
+            [Reason::SessionRevoked, Reason::NotYet, Reason::NotReady, Reason::BadApiKey]
+                .each_ref()
+                .map(status),
+            [401, 401, 503, 403]
         );
     }
 }

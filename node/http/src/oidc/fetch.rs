@@ -20,7 +20,7 @@ use tower::BoxError;
 
 use crate::response::JSON;
 
-const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(15);
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, thiserror::Error)]
@@ -31,9 +31,16 @@ pub(super) enum FetchError {
     Request { url: String, source: BoxError },
     #[error("{0}")]
     Content(&'static str),
+    #[error("issuer is {configured:?}, but the discovery document names {discovered:.200}")]
+    WrongIssuer { configured: String, discovered: String },
+    #[error("ca_file, or the system's trust store if it is not set, contains no usable CA certificate")]
+    NoTrustedCa,
 }
 
-pub(super) struct Fetcher(TlsConnector);
+pub(super) struct Fetcher {
+    tls: TlsConnector,
+    has_trusted_ca: bool,
+}
 
 impl Fetcher {
     /// Creates a fetcher that trusts the CAs in `ca_file`, or the system's CAs if it is empty.
@@ -47,15 +54,20 @@ impl Fetcher {
         };
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(certificates);
+        let has_trusted_ca = !roots.is_empty();
         let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?;
-        Ok(Self(Arc::new(config.with_root_certificates(roots).with_no_client_auth()).into()))
+        let tls = Arc::new(config.with_root_certificates(roots).with_no_client_auth()).into();
+        Ok(Self { tls, has_trusted_ca })
     }
 
     pub(super) async fn get_json(&self, url: &str, env: &Environment) -> Result<Value, FetchError> {
         if !is_secure_url(url) {
             return Err(FetchError::InsecureUrl(url.to_owned()));
+        }
+        if url.starts_with("https:") && !self.has_trusted_ca {
+            return Err(FetchError::NoTrustedCa);
         }
         let fetched = tokio::time::timeout(FETCH_TIMEOUT, self.get(url, env)).await;
         fetched
@@ -72,7 +84,8 @@ impl Fetcher {
         let mut stream = env.network.connect(&format!("{host}:{port}")).await?;
         if uses_tls {
             let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
-            stream = Box::new(self.0.connect(name, stream).await?);
+            let handshake = self.tls.connect(name, stream).await;
+            stream = Box::new(handshake.map_err(|error| format!("TLS failed ({error}); check ca_file"))?);
         }
         let request = Request::get(url.path_and_query().map_or("/", |path| path.as_str()))
             .header(HOST, url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")))

@@ -1,111 +1,98 @@
-//! Finds and caches a provider's public keys.
+//! Keeps a provider's public keys current in the background, so that a logout rarely waits for them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use jsonwebtoken::jwk::Jwk;
-use parking_lot::Mutex;
-use serde_json::Value;
 use sojourn_base::env::Environment;
-use sojourn_base::status::{Failure, Reason};
-use sojourn_config::OidcProviderConfig;
+use sojourn_base::rate_limiter::RateLimiter;
+use sojourn_service::service::tokens::ProviderCheck;
+use tokio::sync::watch;
 
-use super::fetch::{FetchError, Fetcher};
+use super::client::ProviderClient;
+use super::reporter::Reporter;
 
-/// How long keys are used before they are fetched again, so that a withdrawn key stops working.
-const KEYS_FRESH_FOR: Duration = Duration::from_secs(10 * 60);
+/// How often the keys are fetched, so that a withdrawn key stops working.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5 * 60);
+/// The time until a failed fetch is repeated, unless a token is waiting.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// How long keys stay in use while fetching fails. Losing logouts is worse than trusting a key for longer.
 const KEYS_USABLE_FOR: Duration = Duration::from_secs(24 * 60 * 60);
-/// The minimum time between fetches, which anyone can trigger with a token that no cached key signed.
-const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(5);
-/// The maximum number of keys, each of which a token without a key ID is checked against.
-const KEYS_MAX: usize = 64;
+/// Anyone can trigger a fetch, with a token that no cached key signed.
+const FETCHES_PER_SECOND_MAX: u32 = 1;
+const FETCH_BURST_S: u64 = 3;
 
+/// Fetches are numbered from 1, in the order in which they start.
+#[derive(Default)]
+struct State {
+    keys: Arc<[Jwk]>,
+    /// The monotonic time at which `keys` were fetched.
+    fetched_at: Duration,
+    last_started: u64,
+    last_succeeded: u64,
+    last_failed: u64,
+}
+
+#[derive(Default)]
 pub(super) struct ProviderKeys {
-    fetcher: Fetcher,
-    /// The keys, and the monotonic time at which they were fetched.
-    cached: Mutex<Option<(Arc<[Jwk]>, Duration)>>,
-    /// The monotonic time of the latest fetch, and whether it succeeded. Locked during a fetch, so that
-    /// concurrent requests share it.
-    last_fetch: tokio::sync::Mutex<Option<(Duration, bool)>>,
+    state: watch::Sender<State>,
+    /// Tokens are waiting until this fetch, or a later one, succeeds.
+    wanted_fetch: watch::Sender<u64>,
 }
 
 impl ProviderKeys {
-    pub(super) fn new(fetcher: Fetcher) -> Self {
-        Self { fetcher, cached: Mutex::default(), last_fetch: tokio::sync::Mutex::default() }
-    }
-
-    /// Returns whether one of the provider's keys satisfies `is_wanted`. Fails if none does, but the provider
-    /// could not be asked for its current keys. `key_id` is the ID of the key that the token names.
-    pub(super) async fn has_key(
-        &self,
-        config: &OidcProviderConfig,
-        env: &Environment,
-        key_id: Option<&str>,
-        is_wanted: impl Fn(&Jwk) -> bool,
-    ) -> Result<bool, Failure> {
-        let is_cached = |age_max: Duration| {
-            let cached = self.cached.lock().clone();
-            let age = |fetched_at| env.clock.monotonic().saturating_sub(fetched_at);
-            cached.is_some_and(|(keys, fetched_at)| age(fetched_at) < age_max && keys.iter().any(&is_wanted))
-        };
-        if is_cached(KEYS_FRESH_FOR) {
-            return Ok(true);
-        }
-        let is_unknown = |id| {
-            let has_id = |key: &Jwk| key.common.key_id.as_deref() == Some(id);
-            !self.cached.lock().as_ref().is_some_and(|(keys, _)| keys.iter().any(has_id))
-        };
-        let may_be_new_key = key_id.is_some_and(is_unknown);
-        let is_current = self.refresh(config, env, may_be_new_key).await;
-        match is_cached(KEYS_USABLE_FOR) {
-            false if !is_current => Err(Failure::new(Reason::NotReady, "cannot fetch the provider's keys")),
-            is_found => Ok(is_found),
+    pub(super) fn cached(&self, now: Duration) -> Arc<[Jwk]> {
+        let state = self.state.borrow();
+        if now.saturating_sub(state.fetched_at) < KEYS_USABLE_FOR {
+            state.keys.clone()
+        } else {
+            Arc::default()
         }
     }
 
-    /// Fetches the keys, unless that was tried very recently. Returns whether the latest fetch succeeded.
-    ///
-    /// If the token may have a new key, this waits for the next permitted fetch instead. Rejecting the token
-    /// would lose its logout, and anyone can make sure that the latest fetch is always recent.
-    async fn refresh(&self, config: &OidcProviderConfig, env: &Environment, may_be_new_key: bool) -> bool {
-        let requested_at = env.clock.monotonic();
-        let mut last_fetch = self.last_fetch.lock().await;
-        if let Some((fetched_at, has_succeeded)) = *last_fetch
-            && let Some(wait) = (fetched_at + FETCH_INTERVAL_MIN).checked_sub(env.clock.monotonic())
-        {
-            if !may_be_new_key || !has_succeeded || fetched_at > requested_at {
-                return has_succeeded;
-            }
-            tokio::time::sleep(wait).await;
-        }
-        let fetched = self.fetch(config, env).await;
-        let now = env.clock.monotonic();
-        *last_fetch = Some((now, fetched.is_ok()));
-        match fetched {
-            Ok(keys) => *self.cached.lock() = Some((keys, now)),
-            Err(ref error) => {
-                sojourn_base::warn!(provider = config.name, %error, "cannot fetch the keys of an OIDC provider");
-                return false;
-            }
-        }
-        true
+    /// Requests a new fetch, and returns its number. A fetch in flight may predate a key rotation.
+    pub(super) fn request_fetch(&self) -> u64 {
+        let fetch = self.state.borrow().last_started + 1;
+        self.wanted_fetch.send_modify(|wanted| *wanted = fetch.max(*wanted));
+        fetch
     }
 
-    async fn fetch(&self, config: &OidcProviderConfig, env: &Environment) -> Result<Arc<[Jwk]>, FetchError> {
-        let mut jwks_uri = config.jwks_uri.clone();
-        if jwks_uri.is_empty() {
-            let url = format!("{}/.well-known/openid-configuration", config.issuer.trim_end_matches('/'));
-            let discovery = self.fetcher.get_json(&url, env).await?;
-            if discovery["issuer"] != config.issuer {
-                return Err(FetchError::Content("the discovery document names a different issuer"));
+    /// Waits until `fetch` or a later one has succeeded.
+    pub(super) async fn wait_for_success(&self, fetch: u64) {
+        let _ = self.state.subscribe().wait_for(|state| state.last_succeeded >= fetch).await;
+    }
+
+    /// Waits until `fetch` has failed. Never returns once it or a later one has succeeded.
+    pub(super) async fn wait_for_failure(&self, fetch: u64) {
+        let has_failed = |state: &State| state.last_failed >= fetch && state.last_succeeded < fetch;
+        let _ = self.state.subscribe().wait_for(has_failed).await;
+    }
+
+    /// Fetches the keys immediately, periodically and on request. Never returns.
+    pub(super) async fn keep_current(&self, client: &ProviderClient, reporter: &Reporter, env: &Environment) {
+        let limiter = RateLimiter::default();
+        let mut wanted_fetch = self.wanted_fetch.subscribe();
+        loop {
+            while let Err(wait) =
+                limiter.try_acquire(env.clock.monotonic(), FETCHES_PER_SECOND_MAX, FETCH_BURST_S)
+            {
+                tokio::time::sleep(wait).await;
             }
-            discovery["jwks_uri"].as_str().unwrap_or_default().clone_into(&mut jwks_uri);
+            self.state.send_modify(|state| state.last_started += 1);
+            let fetched = client.fetch_keys(env).await;
+            reporter.set_problem(ProviderCheck::Keys, fetched.as_ref().err().map(ToString::to_string));
+            let interval = if fetched.is_ok() { REFRESH_INTERVAL } else { RETRY_INTERVAL };
+            self.state.send_modify(|state| match fetched {
+                Ok(keys) => {
+                    state.keys = keys;
+                    state.fetched_at = env.clock.monotonic();
+                    state.last_succeeded = state.last_started;
+                }
+                Err(_) => state.last_failed = state.last_started,
+            });
+            let last_succeeded = self.state.borrow().last_succeeded;
+            let _ = tokio::time::timeout(interval, wanted_fetch.wait_for(|wanted| *wanted > last_succeeded))
+                .await;
         }
-        let set = self.fetcher.get_json(&jwks_uri, env).await?;
-        let keys = set["keys"].as_array().filter(|keys| keys.len() <= KEYS_MAX);
-        let keys = keys.ok_or(FetchError::Content("the response is not a set of at most 64 keys"))?;
-        // Skip the keys of unsupported types, as RFC 7517 recommends.
-        Ok(keys.iter().filter_map(|key: &Value| serde_json::from_value(key.clone()).ok()).collect())
     }
 }

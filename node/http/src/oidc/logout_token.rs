@@ -22,6 +22,11 @@ pub(super) fn invalid_token(expected: &str) -> Failure {
     Failure::invalid_field("logout_token", expected)
 }
 
+pub(super) fn is_public_signing_key(key: &Jwk) -> bool {
+    !matches!(key.algorithm, AlgorithmParameters::OctetKey(_))
+        && key.common.public_key_use.as_ref().is_none_or(|purpose| *purpose == PublicKeyUse::Signature)
+}
+
 /// A JWT whose signature and claims have not been checked.
 pub(super) struct UnverifiedToken<'a> {
     algorithm: Algorithm,
@@ -52,8 +57,25 @@ impl<'a> UnverifiedToken<'a> {
         parse().ok_or_else(|| invalid_token("a signed, unencrypted JWT with a supported algorithm"))
     }
 
-    pub(super) fn key_id(&self) -> Option<&str> {
-        self.key_id.as_deref()
+    pub(super) fn has_logout_event(&self) -> bool {
+        self.claims["events"][LOGOUT_EVENT].is_object()
+    }
+
+    fn has_audience(&self, client_id: &str) -> bool {
+        let claim = &self.claims["aud"];
+        claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice).iter().any(|it| it == client_id)
+    }
+
+    /// Names the setting that differs from this token. The result quotes a claim, so verify the signature first.
+    pub(super) fn describe_mismatch(&self, provider: &OidcProviderConfig) -> Option<String> {
+        let describe = |setting: &str, value: &str, claim: &str| {
+            let actual = self.claims[claim].to_string();
+            format!("{setting} is {value:?}, but its logout token has the {claim} claim {actual:.200}")
+        };
+        if self.claims["iss"] != provider.issuer {
+            return Some(describe("issuer", &provider.issuer, "iss"));
+        }
+        (!self.has_audience(&provider.client_id)).then(|| describe("client_id", &provider.client_id, "aud"))
     }
 
     /// Returns whether `key` made the token's signature.
@@ -69,7 +91,7 @@ impl<'a> UnverifiedToken<'a> {
         );
         let key_info = &key.common;
         fits_key_type
-            && key_info.public_key_use.as_ref().is_none_or(|purpose| *purpose == PublicKeyUse::Signature)
+            && is_public_signing_key(key)
             && key_info.key_algorithm.is_none_or(|allowed| allowed.to_string().parse() == Ok(algorithm))
             && (self.key_id.is_none() || key_info.key_id.is_none() || self.key_id == key_info.key_id)
             && DecodingKey::from_jwk(key)
@@ -78,20 +100,16 @@ impl<'a> UnverifiedToken<'a> {
 
     /// Checks that the claims make this a current logout token for the configured client. Also returns its `iat`.
     pub(super) fn validate_claims(
-        self,
+        &self,
         provider: &OidcProviderConfig,
         now_ms: u64,
     ) -> Result<(LogoutToken, u64), Failure> {
         let claims = &self.claims;
         let require = |is_valid: bool, expected| if is_valid { Ok(()) } else { Err(invalid_token(expected)) };
         require(claims["iss"] == provider.issuer, "from the configured issuer")?;
-        let audiences = claims["aud"].as_array().map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
-        require(
-            audiences.iter().any(|audience| *audience == provider.client_id),
-            "for the configured client_id",
-        )?;
+        require(self.has_audience(&provider.client_id), "for the configured client_id")?;
         // These two checks keep an ID token, which the user can obtain, from passing as a logout token.
-        require(claims["events"][LOGOUT_EVENT].is_object(), "a token with the back-channel logout event")?;
+        require(self.has_logout_event(), "a token with the back-channel logout event")?;
         require(claims.get("nonce").is_none(), "a token without a nonce claim")?;
 
         let now_s = now_ms as f64 / 1_000.0;

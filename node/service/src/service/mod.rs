@@ -56,6 +56,7 @@ use sojourn_replication::Replication;
 use self::keys::{RedisKeyService, RedisKeyServiceDependencies};
 use self::retries::RetryDetector;
 use self::target::IdHashSecrets;
+use self::tokens::ProviderStatuses;
 use crate::access::AccessControl;
 use crate::coordinator::RequestCoordinator;
 
@@ -66,6 +67,7 @@ pub struct SessionRequestService {
     session_id_hash_secrets: IdHashSecrets,
     id_cipher: SessionIdCipher,
     redis_key_service: Arc<RedisKeyService>,
+    oidc_providers: Arc<ProviderStatuses>,
     retry_detector: Arc<RetryDetector>,
     format_flag_keys: [Key; 2],
 }
@@ -99,6 +101,7 @@ impl SessionRequestService {
             session_id_hash_secrets,
             id_cipher,
             redis_key_service,
+            oidc_providers: Arc::default(),
             retry_detector,
             format_flag_keys,
         }
@@ -108,6 +111,13 @@ impl SessionRequestService {
     #[must_use]
     pub fn redis_key_service(&self) -> &Arc<RedisKeyService> {
         &self.redis_key_service
+    }
+
+    /// Unstable. Returns the status of the OIDC providers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn oidc_providers(&self) -> &Arc<ProviderStatuses> {
+        &self.oidc_providers
     }
 
     /// Returns the cipher for session IDs that are sent between nodes.

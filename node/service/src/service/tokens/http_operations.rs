@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sojourn_base::status::Failure;
+use sojourn_base::status::{Failure, Reason};
 use sojourn_config::GatewayConfig;
 use sojourn_model::session::AuthState;
 use sojourn_proto::token::v1::MintRequest;
 
-use super::access_tokens::{AccessTokenService, sid_claim};
+use super::access_tokens::{AccessTokenService, TokenSession, sid_claim};
 use super::recent_tokens::{RecentTokens, TokenInputs};
 use crate::access::{Caller, Method, Role};
 use crate::coordinator::{LogoutToken, ReadOptions, SessionOperation};
@@ -19,8 +19,9 @@ use crate::service::{RequestPermit, SessionRequestService};
 const GATEWAY_CHECK: Method = Method::new("GatewayCheck", Role::App);
 const BACKCHANNEL_LOGOUT: Method = Method::logout("BackchannelLogout", Role::App);
 
-/// The deadline of a gateway check. It is short because anyone can make a check wait, with a causal token that
-/// covers writes which never happened.
+/// How long a gateway check waits for the writes of a causal token. The Express and Django stores wait as long.
+const CAUSAL_WAIT: Duration = Duration::from_millis(500);
+/// The deadline of a gateway check's read without a causal token.
 const GATEWAY_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs gateway checks and back-channel logouts through the request service.
@@ -78,7 +79,8 @@ impl HttpOperations {
             .inspect_err(|failure| self.service.count_rejection(failure))
     }
 
-    /// Checks a session for `gateway`, and extends its idle timeout.
+    /// Checks a session for `gateway`, and extends its idle timeout. Uses the local copy if `causal_token` is
+    /// malformed, or its writes do not arrive in time.
     ///
     /// # Errors
     /// The session has ended, lacks the required login, or cannot be checked at the moment.
@@ -96,15 +98,9 @@ impl HttpOperations {
             lifetime_ms: gateway.token_lifetime_ms,
             ..MintRequest::default()
         };
-        let read = SessionOperation::Read(ReadOptions {
-            causal_token,
-            login_level_min: gateway.login_level_min,
-            touch_session: true,
-            ..ReadOptions::default()
-        });
-        let read =
-            self.tokens.run_session_operation(permit, &mint, read, Some(GATEWAY_CHECK_TIMEOUT)).await?;
-        let attributes = self.tokens.attribute_claims(&read.session).await?;
+        let read = self.read_session(permit, gateway, &mint, causal_token).await?;
+        let attributes = self.tokens.attribute_claims(&read.session).await;
+        let attributes = attributes.inspect_err(|failure| self.service.count_rejection(failure))?;
         let mut admitted = AdmittedSession {
             auth: read.session.auth.clone().unwrap_or_default(),
             session_key: sid_claim(read.session_key),
@@ -139,6 +135,31 @@ impl HttpOperations {
         Ok(admitted)
     }
 
+    async fn read_session(
+        &self,
+        permit: &RequestPermit<'_>,
+        gateway: &GatewayConfig,
+        request: &MintRequest,
+        causal_token: Bytes,
+    ) -> Result<TokenSession, Failure> {
+        let read = |causal_token, timeout| {
+            let operation = SessionOperation::Read(ReadOptions {
+                causal_token,
+                login_level_min: gateway.login_level_min,
+                touch_session: true,
+                ..ReadOptions::default()
+            });
+            self.tokens.run_session_operation(permit, request, operation, Some(timeout))
+        };
+        if !causal_token.is_empty() {
+            match read(causal_token, CAUSAL_WAIT).await {
+                Err(failure) if may_be_caused_by_causal_token(&failure) => {}
+                outcome => return outcome,
+            }
+        }
+        read(Bytes::new(), GATEWAY_CHECK_TIMEOUT).await
+    }
+
     /// Ends the sessions that a verified logout token names. `caller` is the client that stands for its
     /// provider.
     ///
@@ -168,4 +189,13 @@ impl HttpOperations {
         };
         self.service.run_with_admission_and_audit(&permit, None, apply).await
     }
+}
+
+/// A token must not lock its user out, even if it is corrupt or its writes are stranded in a lost region. Its
+/// short deadline can also expire in a later step of the read.
+fn may_be_caused_by_causal_token(failure: &Failure) -> bool {
+    let reason = failure.reason();
+    // The codes also cover the failures of a forwarded read.
+    matches!(reason, Reason::MalformedToken | Reason::ReadConsistencyNotReached)
+        || [Reason::NotYet.code(), Reason::TimedOut.code()].contains(&reason.code())
 }

@@ -5,8 +5,10 @@
 mod access_tokens;
 mod endpoints;
 mod http_operations;
+mod provider_status;
 mod recent_tokens;
 
 pub use access_tokens::AccessTokenService;
 pub use endpoints::{ClientCredentials, TokenEndpointError, TokenEndpoints};
 pub use http_operations::{AdmittedSession, HttpOperations};
+pub use provider_status::{ProviderCheck, ProviderStatus, ProviderStatuses};
