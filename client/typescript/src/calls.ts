@@ -25,7 +25,7 @@ export function sessionWrite(
   { causalToken, allowStale, ...rest }: options.WriteOptions & options.CausalOptions,
 ): Call {
   const write = encode.write(rest);
-  const message = (token?: string): object => ({ ...fields, options: { ...write.options, causalToken: token } });
+  const message = (token?: string): object => ({ options: { causalToken: token, ...write.options }, ...fields });
   return { path: `${SESSIONS}/${method}`, effect, message, causalToken, allowStale, ...write.delivery };
 }
 

@@ -8,23 +8,20 @@ export class CausalMemory {
 
   constructor(readonly sessionsMax: number) {}
 
-  get(namespace: string, sessionId: string): string | undefined {
-    const entry = this.#entries.get(keyOf(namespace, sessionId));
+  get(key: string): string | undefined {
+    const entry = this.#entries.get(key);
     return entry && entry.expiresAt > performance.now() ? entry.token : undefined;
   }
 
-  set(namespace: string, sessionId: string, token: string): void {
-    const key = keyOf(namespace, sessionId);
+  set(key: string, token: string): void {
     this.#entries.delete(key);
     this.#entries.set(key, { token, expiresAt: performance.now() + TOKEN_LIFETIME_MS });
-    for (const oldest of this.#entries.keys()) {
-      if (this.#entries.size <= this.sessionsMax) break;
-      this.#entries.delete(oldest);
-    }
+    if (this.#entries.size > this.sessionsMax) this.#entries.delete(this.#entries.keys().next().value as string);
   }
 }
 
 /** All IDs of a session share the part before `~`, so a rotation's token also applies to the old ID. */
-function keyOf(namespace: string, sessionId: string): string {
-  return `${namespace}/${sessionId.split("~", 1)[0]}`;
+export function sessionKey(namespace: string, sessionId: string): string {
+  const end = sessionId.indexOf("~");
+  return `${namespace}/${end < 0 ? sessionId : sessionId.slice(0, end)}`;
 }

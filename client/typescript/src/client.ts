@@ -55,7 +55,7 @@ export class Sojourn {
     const response = await this.#rpc.onSession<wire.GetResponse>(id, {
       path: `${SESSIONS}/Get`,
       effect: "read",
-      message: (token) => ({ options: { ...read.options, touch, causalToken: token } }),
+      message: (token) => ({ options: { touch, causalToken: token, ...read.options } }),
       causalToken,
       allowStale,
       retryLookup,

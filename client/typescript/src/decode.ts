@@ -34,12 +34,11 @@ export function read(id: string, response: wire.GetResponse): results.ReadResult
   const staleness = response.revocationsStaleness.map(
     ({ region, stalenessMs }) => [region, stalenessMs === undefined ? undefined : Number(stalenessMs)] as const,
   );
-  return {
-    ...session(id, response.session, response.causalToken),
+  return Object.assign(session(id, response.session, response.causalToken), {
     idReplaced: response.idReplaced,
     answeredAtMs: Number(response.answeredAtMs),
     revocationsStalenessMs: Object.fromEntries(staleness),
-  };
+  });
 }
 
 export function update(id: string, { session: state, causalToken }: wire.UpdateResponse): results.UpdateResult {

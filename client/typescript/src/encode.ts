@@ -7,6 +7,10 @@ import type { Effect, Request } from "./transport.js";
 import { checkInteger, rejectUnknownOptions } from "./validation.js";
 import type * as wire from "./wire.js";
 
+const KEY_BYTES = 16;
+/** Random bytes are fetched in bulk, because each call has a high fixed cost. */
+let unusedRandom = Buffer.alloc(0);
+
 /** The settings of a request that are not part of its message. */
 export type Delivery = Pick<Request, "timeoutMs" | "traceparent" | "waitsForReplicas"> & options.RequestOptions;
 
@@ -132,8 +136,12 @@ export function policy(settings: options.PolicySettings): object {
   };
 }
 
-export function idempotencyKey(key: string | Uint8Array = randomBytes(16)): string {
-  return bytes(key);
+export function idempotencyKey(key?: string | Uint8Array): string {
+  if (key !== undefined) return bytes(key);
+  if (unusedRandom.length === 0) unusedRandom = randomBytes(256 * KEY_BYTES);
+  const generated = unusedRandom.toString("base64", 0, KEY_BYTES);
+  unusedRandom = unusedRandom.subarray(KEY_BYTES);
+  return generated;
 }
 
 /** Converts a token or reference from an earlier result. `Buffer.from` would silently skip invalid characters. */

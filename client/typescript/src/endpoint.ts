@@ -1,7 +1,7 @@
 import type { Config } from "./config.js";
 import { errorFromWire, type WireError } from "./error-mapping.js";
 import { SojournError, UnavailableError } from "./errors.js";
-import type { Connection, Exchange } from "./http/connection.js";
+import type { Connection, Exchange, Handshake } from "./http/connection.js";
 import { Pool } from "./http/pool.js";
 import { ProtocolError } from "./http/response-parser.js";
 
@@ -13,11 +13,9 @@ export interface Attempt {
   body: string;
   traceparent: string | undefined;
   timeoutMs: number;
-  /**
-   * If set, the body is withheld until the node responds with `100 Continue`, which must happen within this time. A
-   * request that fails before then was certainly not applied, even on a dead connection or at a hanging node.
-   */
-  continueTimeoutMs: number | undefined;
+  handshake: Handshake;
+  /** The time within which the body must have been sent. */
+  continueTimeoutMs: number;
 }
 
 export interface Failure {
@@ -49,7 +47,7 @@ export class Endpoint {
   /** Sends one request, without retries. */
   send(attempt: Attempt): Promise<Outcome> {
     return new Promise((resolve) => {
-      const { timeoutMs, continueTimeoutMs = timeoutMs } = attempt;
+      const { timeoutMs, continueTimeoutMs } = attempt;
       let connection: Connection | undefined;
       let isSent = false;
       const settle = (outcome: Outcome): void => {
@@ -68,7 +66,7 @@ export class Endpoint {
       const exchange: Exchange = {
         head: this.#head(attempt),
         body: attempt.body,
-        expectsContinue: attempt.continueTimeoutMs !== undefined,
+        handshake: attempt.handshake,
         onConnection: (assigned) => {
           connection = assigned;
         },
@@ -94,13 +92,12 @@ export class Endpoint {
   }
 
   /** The API key and the trace context have been checked for line breaks. */
-  #head({ path, body, timeoutMs, continueTimeoutMs, traceparent }: Attempt): string {
+  #head({ path, body, timeoutMs, traceparent }: Attempt): string {
     const nodeTimeoutMs = Math.ceil(timeoutMs - Math.min(timeoutMs / 10, RESPONSE_MARGIN_MS_MAX));
     let head = `POST ${path} HTTP/1.1\r\n${this.#commonHeaders}\r\n`;
     head += `content-length: ${Buffer.byteLength(body)}\r\nconnect-timeout-ms: ${nodeTimeoutMs}\r\n`;
-    if (continueTimeoutMs !== undefined) head += "expect: 100-continue\r\n";
     if (traceparent !== undefined) head += `traceparent: ${traceparent}\r\n`;
-    return `${head}\r\n`;
+    return head;
   }
 
   #parse(status: number, text: string, isSent: boolean): Outcome {

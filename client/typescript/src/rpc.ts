@@ -1,4 +1,4 @@
-import { CausalMemory } from "./causal-memory.js";
+import { CausalMemory, sessionKey } from "./causal-memory.js";
 import type { Config } from "./config.js";
 import * as decode from "./decode.js";
 import * as encode from "./encode.js";
@@ -25,39 +25,37 @@ export class Rpc {
 
   /** Sends a request that belongs to no namespace. */
   async global<Response>(call: Call): Promise<Response> {
-    const causalToken = call.causalToken === undefined ? undefined : encode.token("causalToken", call.causalToken);
-    return (await this.#transport.call({ ...call, causalToken })) as Response;
+    return this.#send(call, {}, call.causalToken);
   }
 
-  inNamespace<Response>(call: Call): Promise<Response> {
-    const namespace = call.namespace ?? this.#namespace;
-    return this.global({ ...call, message: (causalToken) => ({ namespace, ...call.message(causalToken) }) });
+  async inNamespace<Response>(call: Call): Promise<Response> {
+    return this.#send(call, { namespace: call.namespace ?? this.#namespace }, call.causalToken);
   }
 
   async createSession(call: Call): Promise<wire.CreateResponse> {
     const response = await this.inNamespace<wire.CreateResponse>(call);
-    this.#causalMemory.set(call.namespace ?? this.#namespace, response.sessionId, decode.token(response.causalToken));
+    this.#causalMemory.set(
+      sessionKey(call.namespace ?? this.#namespace, response.sessionId),
+      decode.token(response.causalToken),
+    );
     return response;
   }
 
   async onSession<Response extends wire.CausalResponse>(sessionId: string, call: Call): Promise<Response> {
     if (typeof sessionId !== "string") throw new UsageError("the session ID must be a string");
     const namespace = call.namespace ?? this.#namespace;
-    const remembered = this.#causalMemory.get(namespace, sessionId);
+    const key = sessionKey(namespace, sessionId);
+    const remembered = this.#causalMemory.get(key);
     try {
-      const response = await this.inNamespace<Response>({
-        ...call,
-        causalToken: call.causalToken ?? remembered,
-        message: (causalToken) => ({ sessionId, ...call.message(causalToken) }),
-      });
+      const response = await this.#send<Response>(call, { namespace, sessionId }, call.causalToken ?? remembered);
       // A slow read must not replace the token of a write that completed in the meantime.
-      if (call.effect !== "read" || this.#causalMemory.get(namespace, sessionId) === remembered) {
-        this.#causalMemory.set(namespace, sessionId, decode.token(response.causalToken));
+      if (call.effect !== "read" || this.#causalMemory.get(key) === remembered) {
+        this.#causalMemory.set(key, decode.token(response.causalToken));
       }
       return response;
     } catch (error) {
       if (error instanceof PartialWriteError && error.causalToken) {
-        this.#causalMemory.set(namespace, sessionId, error.causalToken);
+        this.#causalMemory.set(key, error.causalToken);
       }
       throw error;
     }
@@ -65,5 +63,13 @@ export class Rpc {
 
   close(): void {
     this.#transport.close();
+  }
+
+  #send<Response>(call: Call, address: object, causalToken: string | undefined): Promise<Response> {
+    // On hot paths, `Object.assign` is much faster than a spread that is followed by more properties.
+    const request: Request = Object.assign({}, call);
+    request.causalToken = causalToken === undefined ? undefined : encode.token("causalToken", causalToken);
+    request.message = (token) => Object.assign({}, address, call.message(token));
+    return this.#transport.call(request) as Promise<Response>;
   }
 }

@@ -3,7 +3,7 @@ import { type Config, TIMEOUT_MS_MAX } from "./config.js";
 import { type Attempt, Endpoint, type Failure } from "./endpoint.js";
 import { EndpointSelector } from "./endpoint-selector.js";
 import { NotYetError, OutcomeUnknownError, type SojournError, UnavailableError, UsageError } from "./errors.js";
-import { checkInteger, rejectNonFiniteNumbers } from "./validation.js";
+import { checkInteger, stringifyMessage } from "./validation.js";
 
 const BACKOFF_BASE_MS = 50;
 const BACKOFF_MS_MAX = 1_000;
@@ -96,13 +96,14 @@ export class Transport {
     const availableMs = request.allowStale && causalToken ? Math.ceil(remainingMs / 2) : remainingMs;
     // Even an idempotent write must not wait in a hanging node's socket. The node would apply it once it resumes, and
     // overwrite whatever the caller has written since the failover.
-    const waitsForContinue = request.effect !== "read" || needsWholeDeadline;
+    const retryableHandshake = request.effect === "read" ? "never" : "unless-just-responded";
     return {
       path: request.path,
-      body: JSON.stringify(request.message(causalToken), rejectNonFiniteNumbers),
+      body: stringifyMessage(request.message(causalToken)),
       traceparent: request.traceparent,
       timeoutMs: needsWholeDeadline ? availableMs : Math.min(silenceMs, availableMs),
-      continueTimeoutMs: waitsForContinue ? silenceMs : undefined,
+      handshake: needsWholeDeadline ? "always" : retryableHandshake,
+      continueTimeoutMs: silenceMs,
     };
   }
 }

@@ -12,7 +12,13 @@ export function checkInteger(name: string, value: number, min: number, max: numb
 }
 
 /** JSON would turn `NaN` into `null`, which the node reads as "not set". */
-export function rejectNonFiniteNumbers(name: string, value: unknown): unknown {
+export function stringifyMessage(message: object): string {
+  const text = JSON.stringify(message);
+  // A replacer is several times slower.
+  return text.includes("null") ? JSON.stringify(message, rejectNonFiniteNumbers) : text;
+}
+
+function rejectNonFiniteNumbers(name: string, value: unknown): unknown {
   if (typeof value === "number" && !Number.isFinite(value)) throw new UsageError(`${name} must be a finite number`);
   return value;
 }

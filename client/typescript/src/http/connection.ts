@@ -1,4 +1,4 @@
-// The client speaks HTTP/1.1 itself. With node:http, its requests were the largest part of an application's CPU time,
+// The client speaks HTTP/1.1 itself. node:http costs too much CPU time for two requests per page view,
 // and undici does not support `100 Continue`, which makes the failover of writes safe.
 import net from "node:net";
 import tls from "node:tls";
@@ -7,11 +7,18 @@ import { ResponseParser } from "./response-parser.js";
 /** All connections share it, because each read is parsed before the next one starts. */
 const READ_BUFFER = Buffer.alloc(64 * 1024);
 
+/** A response this recent shows that the server is running as well as `100 Continue` would. */
+const JUST_RESPONDED_MS = 2;
+
+/** When to withhold the body until `100 Continue`. A request that fails before then was certainly not applied. */
+export type Handshake = "never" | "unless-just-responded" | "always";
+
 /** One request. It ends with either `onResponse` or `onError`. */
 export interface Exchange {
+  /** The request line and headers, without the empty line after them. */
   head: string;
   body: string;
-  expectsContinue: boolean;
+  handshake: Handshake;
   onConnection(connection: Connection): void;
   /** From now on, the server may have the body. */
   onSent(): void;
@@ -65,8 +72,15 @@ export class Connection {
     this.#exchange = exchange;
     this.#isSent = false;
     exchange.onConnection(this);
-    if (exchange.expectsContinue) this.#socket.write(exchange.head);
-    else this.#sendBody(exchange, exchange.head + exchange.body);
+    const { head, body, handshake } = exchange;
+    const hasJustResponded = this.idleSince !== undefined && performance.now() - this.idleSince < JUST_RESPONDED_MS;
+    const skipsHandshake = handshake === "never" || (handshake === "unless-just-responded" && hasJustResponded);
+    // Sending all requests of an event loop iteration together saves most of the cost of waking the receiver.
+    setImmediate(() => {
+      if (this.#exchange !== exchange) return;
+      if (skipsHandshake) this.#sendBody(exchange, `${head}\r\n${body}`);
+      else this.#socket.write(`${head}expect: 100-continue\r\n\r\n`);
+    });
   }
 
   close(cause = connectionError("ECONNABORTED")): void {

@@ -19,7 +19,7 @@ export function isUnresolved(error: unknown): boolean {
   return error instanceof SojournError && error.reason === "SESSION_INCOMPLETE";
 }
 
-export function isMalformedId(error: unknown): boolean {
+function isMalformedId(error: unknown): boolean {
   return error instanceof InvalidRequestError && /^(adopted_)?session_id$/.test(error.metadata.field ?? "");
 }
 

@@ -1,7 +1,7 @@
 import { json } from "../encode.js";
 import { UsageError } from "../errors.js";
 import type { Attributes } from "../options.js";
-import { toPrincipal, type UserSelector } from "./user.js";
+import { DEFAULT_USER_FIELDS, defaultUser, toPrincipal, type UserSelector } from "./user.js";
 
 export const RESERVED_PREFIX = "sojourn:";
 export const COOKIE_ATTRIBUTE = `${RESERVED_PREFIX}cookie`;
@@ -51,7 +51,8 @@ export class Snapshot {
   }
 
   principal(user: UserSelector): string | undefined {
-    return toPrincipal(user(this.#parseFields()));
+    // The default function reads few fields, so the others need not be parsed.
+    return toPrincipal(user(this.#parseFields(user === defaultUser ? DEFAULT_USER_FIELDS : undefined)));
   }
 
   field(name: string): unknown {
@@ -90,9 +91,9 @@ export class Snapshot {
     return { set: Object.fromEntries(changed), remove, idleTimeoutMs: hasSameCookie ? undefined : this.idleTimeoutMs };
   }
 
-  #parseFields(): Attributes {
+  #parseFields(names: Iterable<string> = this.#fields.keys()): Attributes {
     const fields: Attributes = {};
-    for (const [name, text] of this.#fields) if (name !== "__proto__") fields[name] = JSON.parse(text);
+    for (const name of names) if (name !== "__proto__") fields[name] = this.field(name);
     return fields;
   }
 }

@@ -10,7 +10,7 @@ import {
 import { beforeKeeping } from "../keep-hooks.js";
 import { ignoreEnded } from "../renewal.js";
 import type { PreviousStore } from "./previous-store.js";
-import { isMalformedId, isUnresolved, type LoadOptions, Repository } from "./repository.js";
+import { isUnresolved, type LoadOptions, Repository } from "./repository.js";
 import { Snapshot } from "./snapshot.js";
 import type { Stored, StoreSettings } from "./stored.js";
 
@@ -84,9 +84,9 @@ export class SwitchingRepository extends Repository {
       // Only a session can have a tombstone, which keeps a stale save or a racing adoption from undoing the logout.
       if (!loaded?.session) await this.#createAdopted(id, new Snapshot({}), undefined);
     } catch (error) {
-      // In a full namespace, the logout depends on the deletion.
-      if (error instanceof LimitExceededError) await deletion;
-      else if (!isMalformedId(error) && !isUnresolved(error)) ignoreEnded(error);
+      // If the ID is malformed, the namespace is full or a node is too old, the logout depends on the deletion.
+      if (error instanceof LimitExceededError || error instanceof InvalidRequestError) await deletion;
+      else if (!isUnresolved(error)) ignoreEnded(error);
     }
     const causalToken = await super.end(id, loaded, reason);
     // Instances with the old code see only the deletion.
@@ -141,7 +141,7 @@ export class SwitchingRepository extends Repository {
 
   async #createAdopted(id: string, snapshot: Snapshot, userAgent: string | undefined): Promise<Stored> {
     try {
-      return await super.create(id, snapshot, userAgent, Math.min(this.#previous.switchAtMs, Date.now()));
+      return await super.create(id, snapshot, userAgent, this.#previous.switchAtMs);
     } catch (error) {
       if (error instanceof SojournError && error.metadata.adoption_ended_at_ms) {
         const message = "the absolute timeout has passed since previous.switchAt, so no more sessions are adopted";

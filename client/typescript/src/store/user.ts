@@ -6,6 +6,8 @@ export type UserSelector = (fields: Record<string, unknown>) => unknown;
 /** Where a profile has its ID. The first five are those that nodes read on the Redis port, in the same order. */
 const ID_KEYS = ["id", "_id", "sub", "nameID", "email", "userId", "user_id", "uid", "username"];
 
+export const DEFAULT_USER_FIELDS = ["passport", "user", "userId"];
+
 export const defaultUser: UserSelector = (fields) => {
   const passport = fields.passport as { user?: unknown } | null | undefined;
   const user = [passport?.user, fields.user, fields.userId].find((candidate) => !isNobody(candidate));
