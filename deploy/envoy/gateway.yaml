@@ -36,8 +36,8 @@ static_resources:
                         retry_policy:
                           retry_on: connect-failure,reset
                           num_retries: 2
-                          # The default is one second.
-                          retry_back_off: {base_interval: 0.025s}
+                          # The default base is one second. Envoy also uses the maximum as the timeout of each attempt.
+                          retry_back_off: {base_interval: 0.025s, max_interval: 6s}
                         authorization_request:
                           headers_to_add:
                             - {key: sojourn-api-key, value: "%ENVIRONMENT(SOJOURN_API_KEY)%"}
