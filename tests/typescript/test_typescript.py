@@ -7,7 +7,14 @@ import pytest
 
 from tests.support import ROOT, tools
 from tests.support.cluster import Cluster
-from tests.support.node_package import CONNECT_REDIS, EXPRESS, copy_sources, development_dependencies, pack, pack_release
+from tests.support.node_package import (
+    CONNECT_REDIS,
+    EXPRESS,
+    copy_sources,
+    development_dependencies,
+    pack,
+    pack_release,
+)
 from tests.support.nodejs import copy_scripts, run_node_tests
 from tests.support.ports import reserve_ports
 from tests.support.processes import run

@@ -97,3 +97,14 @@ test("a logout or login ends the session in the lost region", async (t) => {
   const copies = await partitioned(() => Promise.all(endings.flatMap((it) => [end(it, false), end(it, true)])));
   for (const [name, copy] of copies) assert.deepEqual(await copy.read(us), {}, name);
 });
+
+test("removing the user ends a login that is stranded in the lost region", async (t) => {
+  const { us } = await startSite(t);
+  const survivor = await startSurvivor(t);
+  const browser = await browserWith(us, { cart: 1 });
+  await partitioned(async () => {
+    await browser.visit(us, logIn);
+    await browser.visit(survivor, ({ session }) => void delete session.user);
+  });
+  assert.deepEqual(await browser.read(us), {});
+});

@@ -139,3 +139,21 @@ test("the switch needs a store and an unambiguous time", async (t) => {
     assert.throws(() => sojournSession({ client: eu, secret: SECRET, previous }), UsageError);
   }
 });
+
+test("a request that spans the switch keeps its write, and cannot renew a session past a global logout", async (t) => {
+  const store = await redisStore(t);
+  const previous = { store, switchAt: new Date(), timeoutMs: 30_000 };
+  const url = await startApp(t, sojournSession({ client: connect(urls.eu), secret: SECRET, previous }));
+  const clock = t.mock.method(Date, "now", () => previous.switchAt - 1);
+  const user = uniqueName();
+  const [writing, renewing] = await Promise.all([browserWith(url, { user: "ada" }), browserWith(url, { user })]);
+  const [finish, resume] = await Promise.all([writing.begin(url), renewing.pause(url)]);
+  clock.mock.restore();
+  await eu.endAllSessions(user);
+  await finish({ late: 1 });
+  await resume(async (request) => {
+    await call(request, "regenerate");
+    request.session.user = user;
+  });
+  assert.deepEqual([await writing.read(url), await renewing.read(url)], [{ user: "ada", late: 1 }, {}]);
+});

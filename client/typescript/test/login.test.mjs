@@ -78,6 +78,6 @@ test("a partial write reports the new ID, and a rejected one leaves no session",
   const logIn = () => eu.login(user, { replaces: id, set: { a: 1 }, consistency: "all" });
   const { sessionId } = await partitioned(() => fails(logIn(), sojourn.PartialWriteError));
   assert.deepEqual((await eu.get(sessionId)).attributes, { a: 1 });
-  await fails(eu.login(user, { replaces: sessionId, set: { a: "x".repeat(70_000) } }), sojourn.LimitExceededError);
+  await fails(eu.login(user, { replaces: sessionId, set: { a: "x".repeat(300_000) } }), sojourn.LimitExceededError);
   assert.deepEqual(await eu.listSessions(user), []);
 });

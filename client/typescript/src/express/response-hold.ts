@@ -68,6 +68,7 @@ class ResponseHold {
     }
     this.#hasStarted = true;
     this.#hasEnded ||= isEnd;
+    if (isFirst && call.method === "writeHead") this.response.statusCode = call.args[0] as number;
     if (isFirst) this.saver.beginResponse();
     // A streaming handler can change the session after the headers, so `end` saves once more.
     const saving = isFirst || isEnd ? this.saver.commit(isFirst) : undefined;

@@ -61,7 +61,7 @@ export class RequestStore extends session.Store implements Saver {
     const request = this.#request;
     this.#cookie = request.session.cookie;
     this.#track(request.sessionID);
-    if (this.#visitor.unresolvedId === undefined) return;
+    if (!this.#visitor.mayMissLogin) return;
     request.session = watchForLogout(request.session, this.#settings.repository.settings.user, () => {
       this.#hasClearedUser = true;
     });
@@ -216,6 +216,9 @@ export class RequestStore extends session.Store implements Saver {
     tracked.isSaveRequested = true;
     return async () => {
       if (logsOut || (isOwn && current.hasExpired)) await this.#visitor.logOut();
+      // The stranded write may be a login to this very session, which only a revocation is sure to end.
+      const { user } = this.#settings.repository.settings;
+      if (logsOut && loaded && !tracked.isNew && current.principal(user) === undefined) await tracked.end("logout");
       const saved = await tracked.save(this.#baseline(tracked, data), current);
       if (saved) this.#baselines.set(data, saved);
       if (isOwn && this.#visitor.unresolvedId !== undefined && tracked.isLoggedIn) await this.#visitor.startOver();

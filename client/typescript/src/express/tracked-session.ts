@@ -1,6 +1,6 @@
 import type { CipherKey } from "node:crypto";
 import { SessionEndedError, UsageError } from "../errors.js";
-import { supportsRenewal } from "../renewal.js";
+import { ignoreEnded, supportsRenewal } from "../renewal.js";
 import type { Session } from "../results.js";
 import type { Repository } from "../store/repository.js";
 import type { Snapshot } from "../store/snapshot.js";
@@ -47,9 +47,10 @@ export class TrackedSession {
       return saved;
     } catch (error) {
       this.noteEnded(error);
-      // The request has logged its user out, so a login that follows is not a renewal.
       const { user } = this.repository.settings;
-      if (loaded?.session && loaded.snapshot.principal(user) !== current.principal(user)) this.isRetired = true;
+      const loadedUser = loaded?.snapshot.principal(user);
+      // This is a logout. It also applies under a renewed ID, and a login that follows is not a renewal.
+      if (loadedUser !== undefined && loadedUser !== current.principal(user)) await this.end("logout");
       return undefined;
     }
   }
@@ -69,11 +70,17 @@ export class TrackedSession {
 
   /** Returns the stored user if `regenerate` must renew their session instead of ending it. */
   renewableUser(): string | undefined {
-    if (this.isRetired || !this.stored?.session || !supportsRenewal(this.stored.session)) return undefined;
+    if (this.isRetired || !this.stored) return undefined;
+    if (!(this.stored.session ? supportsRenewal(this.stored.session) : this.repository.hasSwitched)) return undefined;
     return this.stored.snapshot.principal(this.repository.settings.user);
   }
 
   async rotate(secret: CipherKey, principal: string): Promise<Session | undefined> {
+    if (!this.stored?.session) {
+      // The switch has happened during this request, so the session must be adopted first.
+      const adopted = await this.repository.load(this.id, { userAgent: this.userAgent }).catch(ignoreEnded);
+      if (adopted?.session?.login?.principal !== principal) return undefined;
+    }
     const rotated = await rotate(this.repository.settings.client, secret, this.stored as Stored, principal);
     if (rotated) this.#retire();
     return rotated;

@@ -29,6 +29,11 @@ export class Visitor {
     return this.#unresolvedId;
   }
 
+  /** Whether the visitor may have a login that this region has not received. */
+  get mayMissLogin(): boolean {
+    return this.#unresolvedId !== undefined || this.#isTokenStale;
+  }
+
   async load(cookieId: string): Promise<Stored | undefined> {
     const { repository, cookies, userAgent } = this;
     const onStale = (): void => {

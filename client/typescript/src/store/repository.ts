@@ -27,6 +27,11 @@ function isMalformedId(error: unknown): boolean {
 export class Repository {
   constructor(readonly settings: StoreSettings) {}
 
+  /** Whether new sessions go to Sojourn. */
+  get hasSwitched(): boolean {
+    return true;
+  }
+
   async load(id: string, { touch, causalToken, onStale }: LoadOptions = {}): Promise<Stored> {
     try {
       const options = { touch, causalToken, onStale, allowStale: true, retryLookup: false };

@@ -2,7 +2,7 @@
 //
 // Two mechanisms keep users apart. A replica that has the change of user rejects a stale write, because the owner
 // attribute is not as expected. One that lacks it accepts the write in the old user generation, which merges discard.
-import { ConflictError, LimitExceededError, RateLimitedError, SessionRotatedError, UsageError } from "../errors.js";
+import { ConflictError, LimitExceededError, RateLimitedError, UsageError } from "../errors.js";
 import type { Attributes, UpdateOptions } from "../options.js";
 import { endUnderAnyId, replaceContent, supportsRenewal } from "../renewal.js";
 import type { Session, UpdateResult } from "../results.js";
@@ -127,8 +127,8 @@ export class Save {
     try {
       return await this.#setUser(latest, undefined, { set, remove, idleTimeoutMs: this.changes.idleTimeoutMs });
     } catch (error) {
-      // Neither a limit nor a concurrent renewal may defeat a logout.
-      if ([LimitExceededError, RateLimitedError, SessionRotatedError].some((kind) => error instanceof kind)) {
+      // No limit may defeat a logout.
+      if (error instanceof LimitExceededError || error instanceof RateLimitedError) {
         await this.#end(latest, "logout");
       }
       throw error;

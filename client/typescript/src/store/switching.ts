@@ -38,7 +38,7 @@ export class SwitchingRepository extends Repository {
     });
   }
 
-  get #hasSwitched(): boolean {
+  override get hasSwitched(): boolean {
     return Date.now() >= this.#previous.switchAtMs;
   }
 
@@ -48,11 +48,11 @@ export class SwitchingRepository extends Repository {
     const found = await this.#loadPrevious(id);
     // A parallel request may have just moved the session.
     if (!found) return super.load(id, { touch: options.touch });
-    return this.#hasSwitched ? this.#adopt(found, options.userAgent) : found;
+    return this.hasSwitched ? this.#adopt(found, options.userAgent) : found;
   }
 
   override async create(id: string, current: Snapshot, userAgent?: string): Promise<Stored> {
-    if (this.#hasSwitched) return super.create(id, current, userAgent);
+    if (this.hasSwitched) return super.create(id, current, userAgent);
     // A login must work while the previous store is down.
     return this.#savePrevious(id, current).catch(() => super.create(id, current, userAgent));
   }
@@ -60,7 +60,7 @@ export class SwitchingRepository extends Repository {
   override async save(loaded: Stored, current: Snapshot, userAgent?: string): Promise<Stored | undefined> {
     const { id } = loaded;
     if (loaded.session) return super.save(loaded, current, userAgent);
-    if (this.#hasSwitched) return super.save(loaded, current, userAgent, await this.load(id, { userAgent }));
+    if (this.hasSwitched) return super.save(loaded, current, userAgent, await this.load(id, { userAgent }));
     // This writes there and then reads here, and an adoption does the reverse, so one of them sees the other.
     const saved = await this.#savePrevious(id, current);
     try {
@@ -90,8 +90,8 @@ export class SwitchingRepository extends Repository {
     }
     const causalToken = await super.end(id, loaded, reason);
     // Instances with the old code see only the deletion.
-    if (!loaded?.session) await (this.#hasSwitched ? attempt : deletion);
-    else if (!this.#hasSwitched) await attempt;
+    if (!loaded?.session) await (this.hasSwitched ? attempt : deletion);
+    else if (!this.hasSwitched) await attempt;
     return causalToken;
   }
 
@@ -124,7 +124,7 @@ export class SwitchingRepository extends Repository {
     });
     const again = await this.#loadPrevious(found.id).catch(ignore);
     const caughtUp = again && (await this.#copyLateWrite(found, again.snapshot, userAgent));
-    if (again && this.#hasSwitched) await this.#previous.destroy(found.id).catch(ignore);
+    if (again && this.hasSwitched) await this.#previous.destroy(found.id).catch(ignore);
     return caughtUp ?? adopted;
   }
 
