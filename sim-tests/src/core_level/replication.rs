@@ -14,7 +14,6 @@ use super::links::Frame;
 use super::node::OpenLink;
 use crate::plan::NodeId;
 use crate::record::RunEvent;
-use crate::session_content::REVOKE_REASON;
 
 impl SimulatedWorld {
     /// Passes an event to a node's replication state machine, and executes the effects that it returns.
@@ -177,8 +176,7 @@ fn infer_timestamps(entries: &[Arc<LogEntry>], last: u64) -> Vec<u64> {
 fn extract_write_timestamp(entry: &LogEntry) -> Option<u64> {
     let fragment = Session::decode(&entry.fragment, &DecodeLimits::default()).ok()?;
     if let SessionState::Revoked(revocation) = &fragment.root {
-        // The tombstones that nodes write on their own store the wall clock instead.
-        return (*revocation.reason == *REVOKE_REASON).then_some(revocation.stamp.hlc);
+        return Some(revocation.stamp.hlc);
     }
     if let Some(lapsed) = fragment.body().and_then(|body| body.lapsed) {
         return Some(lapsed.hlc);

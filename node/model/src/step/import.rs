@@ -22,6 +22,10 @@ pub(super) fn import_session(
     if let SessionState::Revoked(revocation) = &mut imported.root {
         // A receipt waits for the revocation's dot, so that dot must be a write that this cluster replicates.
         (revocation.stamp.origin, revocation.seq) = (ctx.dot.origin, ctx.dot.seq);
+        // A tombstone that this node has just built has no timestamp yet.
+        if revocation.stamp.hlc == 0 {
+            revocation.stamp = ctx.stamp;
+        }
     }
     validate_import(&imported, ctx)?;
     let Some(mut state) = existing else { return finish_import(imported.clone(), Some(imported), ctx) };

@@ -4,7 +4,10 @@
 //! a lagging replica does: the client must know one of the session's IDs, although it may be a replaced one.
 
 use sojourn_base::status::{Failure, Reason, UNREACHABLE_REGIONS_METADATA_KEY};
-use sojourn_model::session::{CreationMetadata, RedisKeyGeneration, Session, SessionIdStatus, SessionView};
+use sojourn_model::session::hlc::timestamp_from_wall_ms;
+use sojourn_model::session::{
+    CreationMetadata, RedisKeyGeneration, Session, SessionIdStatus, SessionView, Stamp,
+};
 use sojourn_model::step::SessionCommandError;
 use sojourn_storage::engine::EngineError;
 
@@ -66,7 +69,10 @@ impl RequestCoordinator {
 
     /// Returns an empty session that outlives the real one. A merge keeps the lower of each time, which is the real one's.
     fn placeholder_session(&self, namespace: &str) -> Result<Session, Failure> {
-        let created = self.current_stamp()?;
+        let created = Stamp {
+            hlc: timestamp_from_wall_ms(self.engine.trusted_wall_ms()?),
+            origin: self.engine.origin(),
+        };
         let limits = &self.session_limits;
         Ok(Session::new(CreationMetadata {
             namespace: namespace.into(),

@@ -76,13 +76,6 @@ impl RequestCoordinator {
         self.merge_tombstone(key, &session, reason, ResolvedWriteOptions::default(), deadline).await
     }
 
-    pub(in crate::coordinator) fn current_stamp(&self) -> Result<Stamp, Failure> {
-        Ok(Stamp {
-            hlc: timestamp_from_wall_ms(self.engine.trusted_wall_ms()?),
-            origin: self.engine.origin(),
-        })
-    }
-
     pub(in crate::coordinator) async fn merge_tombstone(
         &self,
         key: Key,
@@ -91,8 +84,8 @@ impl RequestCoordinator {
         options: ResolvedWriteOptions,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let stamp = self.current_stamp()?;
-        // The engine assigns the sequence number.
+        let stamp = Stamp { hlc: 0, origin: self.engine.origin() };
+        // The engine assigns the timestamp and the sequence number.
         let tombstone = session.to_derived_tombstone(Revocation { stamp, seq: 1, reason: reason.into() });
         let target = self.session_target_from_key(key);
         let merge = Command::Merge(Box::new(tombstone));
