@@ -37,7 +37,7 @@ def test_invalid_requests_change_nothing(eu):
         (sojourn.InvalidRequestError, {}, {"remove": "a"}),
         (sojourn.InvalidRequestError, {}, {"consistency": "most"}),
         (sojourn.InvalidRequestError, {"b": sojourn.RawValue("json", "{secret")}, {}),
-        (sojourn.LimitExceededError, {"b": "secret" * 20_000}, {}),
+        (sojourn.LimitExceededError, {"b": "secret" * 50_000}, {}),
         (sojourn.LimitExceededError, {"b": "secret" * 1_000_000}, {}),
         (sojourn.MalformedTokenError, {}, {"causal_token": "?"}),
         (sojourn.MalformedTokenError, {}, {"causal_token": "____"}),

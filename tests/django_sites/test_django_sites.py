@@ -1,0 +1,58 @@
+"""The Python package as sites use it: installed from Git, upgraded, and with django-allauth on PostgreSQL."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.python.package import PACKAGE, REQUIREMENTS, environment, run_package_tests
+from tests.support import ROOT, pages, tools
+from tests.support.cluster import Cluster
+from tests.support.databases import running_postgres
+from tests.support.processes import run
+
+PREVIOUS_RELEASE = "08c6f67b"
+MIDDLEWARE = {
+    "django.contrib.sessions.backends.db": "django.contrib.sessions.middleware.SessionMiddleware",
+    "sojourn.django": "sojourn.django.SessionMiddleware",
+}
+
+
+@pytest.fixture(scope="module")
+def previous_package(directory):
+    if not run("git", "rev-parse", "--quiet", "--verify", PREVIOUS_RELEASE, cwd=ROOT, status=None):
+        pytest.skip(f"this clone lacks commit {PREVIOUS_RELEASE}")
+    archive = directory / "previous.zip"
+    run("git", "archive", "--output", archive, f"{PREVIOUS_RELEASE}:client/python/src", cwd=ROOT)
+    return archive
+
+
+def test_first_example_after_an_install_from_a_git_url(cluster, tmp_path):
+    python = tools.create_venv(tmp_path / "venv")
+    tools.pip(python, "install", "--no-compile", f"git+{ROOT.as_uri()}#subdirectory=client/python")
+    (example,) = pages.blocks("client/python/README.md", "python played")
+    assert run(python, "-c", example, cwd=tmp_path, env=environment(cluster)) == "{'theme': 'dark'}\n"
+
+
+def test_package_upgrade(python, cluster, previous_package, tmp_path):
+    variables = {"PREVIOUS_PACKAGE": previous_package, "RENEWED_KEY_LENGTH": 40}
+    run_package_tests(python, cluster, "test_django_upgrade.py", tmp_path, **variables)
+
+
+def test_package_upgrade_before_the_nodes(python, previous_package, pytestconfig, tmp_path):
+    if not pytestconfig.option.old_binaries:
+        pytest.skip("needs --old-binaries")
+    variables = {"PREVIOUS_PACKAGE": previous_package, "RENEWED_KEY_LENGTH": 66}
+    with Cluster(pytestconfig.option.old_binaries.resolve(), tmp_path, eu=1, us=1) as cluster:
+        run_package_tests(python, cluster.up(), "test_django_upgrade.py", tmp_path, **variables)
+
+
+@pytest.mark.parametrize("engine", MIDDLEWARE)
+def test_allauth_user_sessions_on_postgresql(cluster, engine):
+    python = tools.venv(*REQUIREMENTS, "django-allauth==65.23.4", "psycopg[binary]==3.3.11")
+    env = {**environment(cluster), "PYTHONPATH": PACKAGE / "src"}
+    with running_postgres() as port:
+        run(python, Path(__file__).with_name("allauth_site.py"), engine, MIDDLEWARE[engine], port, env=env)
+
+
+def test_more_seeds_of_the_differential_test(python, cluster, tmp_path):
+    run_package_tests(python, cluster, "test_django_differential.py", tmp_path, DIFFERENTIAL_SEEDS=300)
