@@ -1,12 +1,17 @@
-//! Extracts the logged-in user's name from a session value. Supports plain text, JSON, Python pickles and
-//! serialized Java objects.
+//! Extracts the logged-in user's name from a session value. Supports plain text, JSON, MessagePack, and the
+//! serialization formats of Go, Java, PHP, Python and Ruby.
 //!
-//! Pickles and Java objects are only scanned, and never instantiated. Parsing any input therefore takes time
-//! and memory proportional to its length.
+//! Objects are never instantiated, and references are never expanded. Parsing any input therefore takes time
+//! and memory proportional to its uncompressed length.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
+mod document;
+mod gob;
 mod java;
+mod marshal;
+mod msgpack;
+mod php;
 mod pickle;
 #[cfg(test)]
 mod tests;
@@ -44,6 +49,7 @@ pub(super) fn extract_principal_from_hash_field(bytes: &[u8], path: &[String]) -
 /// the value cannot be parsed.
 pub(super) fn extract_principal_from_value(bytes: &[u8], paths: &[impl AsRef<[String]>]) -> Option<String> {
     let path = paths.first()?.as_ref();
+    let bytes = strip_cache_wrapper(bytes);
     match path {
         // Spring Session removes an attribute by writing an empty value.
         _ if bytes.is_empty() => Some(String::new()),
@@ -51,16 +57,27 @@ pub(super) fn extract_principal_from_value(bytes: &[u8], paths: &[impl AsRef<[St
         [key] if bytes.starts_with(pickle::PICKLE_HEADER) => {
             pickle::extract_principal_from_pickle(bytes, key)
         }
+        _ if bytes.starts_with(marshal::HEADER) => marshal::extract_principal(bytes, path),
+        _ if bytes.starts_with(php::ARRAY_HEADER) => php::extract_principal(bytes, path),
+        _ if msgpack::starts_with_map(bytes) => msgpack::extract_principal(bytes, path),
+        // This must precede JSON, because a gob starts with a length, which can be any ASCII character.
+        _ if gob::starts_with_type_definition(bytes) => gob::extract_principal(bytes, path),
         _ if !may_be_json(bytes) => None,
         _ => {
             let document = serde_json::from_slice(bytes).ok()?;
-            Some(
-                paths
-                    .iter()
-                    .find_map(|path| extract_principal_from_json(&document, path.as_ref()))
-                    .unwrap_or_default(),
-            )
+            let mut names =
+                paths.iter().filter_map(|path| extract_principal_from_json(&document, path.as_ref()));
+            Some(names.find(|name| !name.is_empty()).unwrap_or_default())
         }
+    }
+}
+
+/// Removes what a cache library adds to a serialized session. Python's cachelib puts `!` before a pickle, and
+/// Laravel's cache serializes the session again, as a PHP string.
+fn strip_cache_wrapper(bytes: &[u8]) -> &[u8] {
+    match bytes {
+        [b'!', pickled @ ..] if pickled.starts_with(pickle::PICKLE_HEADER) => pickled,
+        _ => php::string_content(bytes).unwrap_or(bytes),
     }
 }
 
@@ -69,9 +86,17 @@ fn extract_principal_from_json(document: &Value, path: &[String]) -> Option<Stri
     let oauth_name =
         || user.get(OAUTH_ATTRIBUTES_FIELD)?.get(user.get(OAUTH_USERNAME_ATTRIBUTE_KEY_FIELD)?.as_str()?);
     let saml_name = || user.get(SAML_SESSION_INDEXES_FIELD).and(user.get(SAML_NAME_FIELD));
-    match user.get(USERNAME_FIELD).or_else(oauth_name).or_else(saml_name).unwrap_or(user) {
+    let devise_id = || find_devise_id(user, |value| value.as_array().map(Vec::as_slice));
+    match user.get(USERNAME_FIELD).or_else(oauth_name).or_else(saml_name).or_else(devise_id).unwrap_or(user) {
         Value::String(name) => Some(name.clone()),
         Value::Number(number) => Some(number.to_string()),
         _ => None,
     }
+}
+
+/// Returns the ID in `[[id], salt]`, which is how Devise stores a user. A composite primary key has no single ID.
+fn find_devise_id<'a, T>(user: &'a T, as_list: impl Fn(&'a T) -> Option<&'a [T]>) -> Option<&'a T> {
+    let [primary_key, _salt] = as_list(user)? else { return None };
+    let [id] = as_list(primary_key)? else { return None };
+    Some(id)
 }

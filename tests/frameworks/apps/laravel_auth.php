@@ -1,0 +1,53 @@
+<?php
+
+/**
+ * Laravel's session guard, as a router script for `php -S`. It reads REDIS_URL.
+ */
+
+declare(strict_types=1);
+
+namespace Sojourn\RedisClients;
+
+use Illuminate\Auth\DatabaseUserProvider;
+use Illuminate\Auth\GenericUser;
+use Illuminate\Auth\SessionGuard;
+use Illuminate\Cache\RedisStore;
+use Illuminate\Cache\Repository;
+use Illuminate\Container\Container;
+use Illuminate\Redis\RedisManager;
+use Illuminate\Session\CacheBasedSessionHandler;
+use Illuminate\Session\Store;
+use Illuminate\Support\MessageBag;
+
+foreach (['Auth', 'Cache', 'Container', 'Redis', 'Session'] as $component) {
+    require_once "Illuminate/$component/autoload.php";
+}
+
+/** Knows every user, without a database. */
+final class Users extends DatabaseUserProvider
+{
+    public function __construct()
+    {
+    }
+
+    public function retrieveById($identifier): GenericUser
+    {
+        return new GenericUser(['id' => $identifier]);
+    }
+}
+
+$settings = ['options' => ['prefix' => 'shop_database_'], 'default' => ['url' => getenv('REDIS_URL')]];
+$cache = new Repository(new RedisStore(new RedisManager(new Container(), 'phpredis', $settings), 'shop_cache'));
+$session = new Store('shop_session', new CacheBasedSessionHandler($cache, 120), $_COOKIE['shop_session'] ?? null);
+$session->start();
+$guard = new SessionGuard('web', new Users(), $session);
+if ($_SERVER['REQUEST_URI'] === '/login') {
+    // Neither a nested field with the same name nor another guard's user must count.
+    $errors = new MessageBag(['name' => 'ä";}']);
+    $session->put('form', [$guard->getName() => 'decoy', 1.5, null, true, $errors, $errors, new \DateTime()]);
+    (new SessionGuard('admin', new Users(), $session))->loginUsingId('decoy');
+    $guard->loginUsingId(is_numeric($_POST['user']) ? (int) $_POST['user'] : $_POST['user']);
+}
+$session->save();
+setcookie('shop_session', $session->getId());
+echo $guard->id() ?? 'nobody';
