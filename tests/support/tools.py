@@ -3,6 +3,7 @@
 import fcntl
 import hashlib
 import os
+import re
 import shutil
 import sys
 from collections.abc import Callable
@@ -75,6 +76,19 @@ def biome() -> Path:
     return npm("@biomejs/biome@2.6.11") / ".bin/biome"
 
 
+def go() -> None:
+    """Puts Go 1.26 or later on PATH. Debian's is too old for current modules."""
+    version = re.search(r"go1\.(\d+)", run("go", "version")) if shutil.which("go") else None
+    if not version or int(version[1]) < 26:
+        conda("go-nocgo=1.26.3")
+
+
+def java() -> None:
+    """Puts a JDK and Maven on PATH."""
+    if not (shutil.which("mvn") and shutil.which("javac")):
+        apt("maven", "default-jdk-headless")
+
+
 def maven(*artifacts: str) -> str:
     """Returns a class path with these artifacts, without their dependencies."""
 
@@ -83,8 +97,7 @@ def maven(*artifacts: str) -> str:
         for artifact in artifacts:
             run("mvn", "--batch-mode", goal, f"-Dartifact={artifact}", f"-DoutputDirectory={directory}", cwd=directory)
 
-    if not (shutil.which("mvn") and shutil.which("javac")):
-        apt("maven", "default-jdk-headless")
+    java()
     return f"{cached('maven', artifacts, install)}/*"
 
 
