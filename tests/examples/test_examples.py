@@ -19,6 +19,7 @@ from tests.support.terminal import Terminal
 PLAYED_BY = {
     "examples": ["README.md", "docs/guides/rust-web.md", "docs/guides/grpc.md"],
     "frameworks": ["docs/guides/flask.md", "docs/guides/php.md"],
+    "go": ["docs/guides/go.md"],
     "typescript": ["docs/guides/node.md", "docs/guides/express.md"],
     "python": ["docs/guides/python.md", "docs/guides/django.md"],
     "http_api": ["docs/guides/http.md", "docs/guides/gateways.md", "docs/guides/global-logout.md"],
@@ -52,8 +53,8 @@ class Reader(Terminal):
         shutil.copytree(ROOT / "examples", directory / "examples")
         self.play(pages.substitute(CURL, self.ports))
 
-    def code(self, page, language="sh"):
-        return pages.substitute("".join(pages.blocks(page, f"{language} played")), self.ports)
+    def code(self, page, language="sh", heading=None):
+        return pages.substitute("".join(pages.blocks(page, f"{language} played", heading)), self.ports)
 
     def responses(self):
         return (self.directory / "responses").read_text()
@@ -146,6 +147,8 @@ def test_none_of_a_hundred_fast_users_is_logged_out_between_regions(rust_guide, 
 def test_grpc_guide(reader):
     run(sys.executable, "-m", "venv", reader.directory / "venv")
     reader.play("source venv/bin/activate")
-    reader.play(reader.code("docs/guides/grpc.md"))
+    # The suite grpc_examples plays the sections for Go and Java.
+    for heading in ("Python example", "Write a client"):
+        reader.play(reader.code("docs/guides/grpc.md", heading=heading))
     (reader.directory / "example.py").write_text(reader.code("docs/guides/grpc.md", "python"))
     assert "apples" in reader.play("python example.py")

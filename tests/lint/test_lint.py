@@ -84,3 +84,16 @@ def test_lint_biome_format():
 
 def test_lint_phpcs():
     run("phpcs", "--standard=PSR12", "--exclude=PSR1.Files.SideEffects", *files("php", *SCRIPT_DIRECTORIES), cwd=ROOT)
+
+
+def test_lint_gofmt():
+    # `go vet` compiles the dependencies, so the suites that build the code run it.
+    tools.go()
+    assert run("gofmt", "-d", *files("go", "examples", "tests"), cwd=ROOT) == ""
+
+
+def test_lint_checkstyle():
+    tools.apt("checkstyle")
+    # That suite's file is a template, whose imports serve the code of a guide.
+    sources = files("java", "examples", "tests", ":!tests/client_failover")
+    run("checkstyle", "-c", "tests/lint/checkstyle.xml", *sources, cwd=ROOT)
