@@ -133,6 +133,7 @@ class Round:
             self.send(index, parts("SELECT", database), parts("DBSIZE"), parts("KEYS", "*"))
             for name in ("GET", "HGETALL", "SMEMBERS", "PEXPIRETIME"):
                 self.send(index, *(parts(name, key) for key in self.generator.keys))
+            self.send(index, *(parts("ZRANGE", key, 0, -1, "WITHSCORES") for key in self.generator.keys))
         for options in (["COUNT", "3"], ["MATCH", self.random.choice(PATTERNS)]):
             arguments = parts(*options)
             assert scan(subject, arguments) == scan(connection.client, arguments), f"SCAN {show(arguments)}"

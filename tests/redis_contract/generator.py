@@ -15,6 +15,8 @@ from tests.support.resp import Argument, to_bytes
 FAR_FUTURE_SECONDS = 4_102_444_800
 INTEGERS = (0, 1, -1, 7, -40, 2**31, 2**63 - 1, -(2**63), 2**63 - 2)
 NOT_INTEGERS = (b"", b"x", b"1.5", b" 1", b"1 ", b"+1", b"01", b"-0", b"1e3", b"9223372036854775808")
+SCORES = ("0", "1", "1", "2", "-1", "0.1", ".5", "1.798712345678E12", "1e21", "inf", "-inf", "+Infinity")
+ODD_SCORES = ("nan", "1e400", "1e-400", "5e-324", "1e308", "1e", "(")
 FIELDS = (b"a", b"b", b"c", b"", b"1", b"\xff\x00\r\n", b"redis.value", b"redis.key", b"redis.members", b"f" * 300)
 JSON_VALUES = (
     b"{}",
@@ -115,9 +117,9 @@ class Generator:
         self.if_seen_absent = parts(f"PHPREDIS_SESSION:{self.token(26)}", f"seen:{self.token(8)}")
         self.keys = self.plain + self.never + self.if_seen_absent
         # Most commands go to a key of their own type, or nearly all of them would get WRONGTYPE.
-        self.keys_by_type = {"*": self.keys, "s": self.if_seen_absent[:1], "h": [], "m": []}
+        self.keys_by_type = {"*": self.keys, "s": self.if_seen_absent[:1], "h": [], "m": [], "z": []}
         for index, key in enumerate(self.random.sample(self.keys, len(self.keys))):
-            self.keys_by_type["sshm"[index % 4]].append(key)
+            self.keys_by_type["sshmz"[index % 5]].append(key)
 
     def token(self, length: int) -> str:
         return "".join(self.random.choices(string.ascii_lowercase + string.digits, k=length))
@@ -140,6 +142,9 @@ class Generator:
                 return self.random.choice(INTEGERS)
             case "index":
                 return self.random.choice((*range(-6, 7), 100, -100, 2**63 - 1, -(2**63)))
+            case "score" | "bound":
+                prefix = "(" if placeholder == "bound" and self.chance(0.3) else ""
+                return prefix + self.random.choice(ODD_SCORES if self.chance(0.05) else SCORES)
             case "offset":
                 return self.random.choice((0, 1, 5, 300, -1))
         if self.chance(0.12):
@@ -166,7 +171,7 @@ class Generator:
                 return word.lower() if self.chance(0.2) else word
 
     def key_command(self) -> Parts:
-        name = self.random.choice([*KEY_COMMANDS, *WRITES, *["SET", "GET"] * 6, "HSET", "SADD", "DEL"])
+        name = self.random.choice([*KEY_COMMANDS, *WRITES, *["SET", "GET"] * 6, "HSET", "SADD", *["ZADD"] * 6, "DEL"])
         key_type, *terms = KEY_COMMANDS[name].split()
         command: list[Argument] = [name.lower() if self.chance(0.2) else name]
         for term in terms:

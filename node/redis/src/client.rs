@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sojourn_base::env::Environment;
+use sojourn_base::env::{Environment, Rng};
 use sojourn_base::security::PasswordStore;
 use sojourn_base::transport::{ClientBufferBudget, ConnectionMemoryAccount};
 use sojourn_config::RedisConfig;
@@ -26,7 +26,7 @@ use super::discards::WriteAfterLogoutReporter;
 use super::error::{CommandResult, LOADING_ERROR, fail_with_reply};
 use super::events::KeyEventNotifier;
 use super::failover::AnnouncementSchedule;
-use super::keyspace::{CommitEffects, RecentlyReadKeys, Transaction, WritePlanner};
+use super::keyspace::{CommitEffects, RecentlyReadKeys, Shards, Transaction, WritePlanner};
 use super::overload::OverloadDetector;
 use super::protocol::{CommandLimits, Reply};
 use super::rules::{KeyPrefixCounter, KeyPrefixRules};
@@ -199,6 +199,7 @@ impl ClientContext {
             recently_read_keys: &self.recently_read_keys,
             selected_database: self.selected_database,
             collects_keyspace_events: self.server_state.key_event_notifier.has_subscribers(),
+            needs_shards: false,
             commit_effects: CommitEffects::default(),
         }
     }
@@ -259,6 +260,10 @@ impl ClientContext {
                 Ok(())
             }
         };
+        let mut drawn = None;
+        let mut nonce = || {
+            *drawn.get_or_insert_with(|| self.server_state.env.rng.with(|rng| rng.random_range(0..=u64::MAX)))
+        };
         let decide = |keys: Vec<(&[u8], RedisKeyView<'_>)>, context: &KeyRequestContext<'_>| {
             let mut planner = self.new_write_planner();
             let mut decision = CommandHandlerOutcome::Commit(Vec::new());
@@ -269,16 +274,18 @@ impl ClientContext {
             };
             result = match keys.iter().any(has_changed) {
                 true => Ok(None),
-                false => Transaction::from_key_views(keys, context).and_then(|mut transaction| {
-                    check_open()?;
-                    let outcome = run(&mut transaction)?;
-                    charge.resize(transaction.total_input_and_reply_bytes());
-                    // The charge above can exceed the buffer budget and evict this connection, so check again
-                    // before the commit.
-                    check_open()?;
-                    decision = transaction.plan_writes_to_commit(&mut planner);
-                    Ok(Some(outcome))
-                }),
+                false => Transaction::from_key_views(keys, context, Shards::default()).and_then(
+                    |mut transaction| {
+                        check_open()?;
+                        let outcome = run(&mut transaction)?;
+                        charge.resize(transaction.total_input_and_reply_bytes());
+                        // The charge above can exceed the buffer budget and evict this connection, so check again
+                        // before the commit.
+                        check_open()?;
+                        decision = transaction.plan_writes_to_commit(&mut planner, &mut nonce)?;
+                        Ok(Some(outcome))
+                    },
+                ),
             };
             // Each run replaces the effects of the previous run, so a retried transaction applies them only
             // once.
@@ -293,19 +300,25 @@ impl ClientContext {
         result
     }
 
-    /// Reads the current version of each named key, for `WATCH`. After this method returns, no node in this
-    /// region serves an older version of these keys.
+    /// Reads the current version of each named key and its shards, for `WATCH`. After this method returns,
+    /// no node in this region serves an older version of these keys.
     pub(super) async fn read_key_versions(
         &self,
         permit: &RequestPermit<'_>,
         names: BTreeSet<Bytes>,
     ) -> CommandResult<WatchedKeyVersions> {
-        let mut versions = WatchedKeyVersions::new();
-        let read = |keys: Vec<(&[u8], RedisKeyView<'_>)>, _: &KeyRequestContext<'_>| {
-            versions = keys
+        let mut versions = Ok(WatchedKeyVersions::new());
+        let read = |keys: Vec<(&[u8], RedisKeyView<'_>)>, context: &KeyRequestContext<'_>| {
+            let current = keys
                 .iter()
                 .map(|(name, key_view)| (Bytes::copy_from_slice(name), key_view.version()))
                 .collect();
+            match Transaction::from_key_views(keys, context, Shards::default())
+                .and_then(Transaction::find_unloaded_shards)
+            {
+                Ok(names) if !names.is_empty() => return CommandHandlerOutcome::NeedsMoreKeys(names),
+                result => versions = result.map(|_| current),
+            }
             CommandHandlerOutcome::Commit(Vec::new())
         };
         // Use an empty write, because it waits until the versions that it read are acknowledged. After a
@@ -317,6 +330,6 @@ impl ClientContext {
             .key_service
             .execute_transaction(permit, names.into_iter().collect(), access, None, read)
             .await?;
-        Ok(versions)
+        versions
     }
 }

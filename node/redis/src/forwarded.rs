@@ -114,6 +114,7 @@ impl SharedServerState {
             recently_read_keys: &read_history,
             selected_database: database,
             collects_keyspace_events: forwarded.wants_events,
+            needs_shards: false,
             commit_effects: CommitEffects::default(),
         };
         let version = if forwarded.is_resp3 { ProtocolVersion::Resp3 } else { ProtocolVersion::Resp2 };
@@ -133,7 +134,7 @@ impl SharedServerState {
             },
         )?;
         // The client's node counts and logs a write that a logout rule discards.
-        (!is_discarded(&planner)).then(|| pb::RedisReply {
+        (!is_discarded(&planner) && !planner.needs_shards).then(|| pb::RedisReply {
             effect: effect.into(),
             output: output.into(),
             read_generation: read_history

@@ -8,7 +8,7 @@
 //! | `address`, `stats` | Provide the data for Sentinel discovery and `INFO`. |
 //! | `protocol` | Parses commands and encodes replies. |
 //! | `commands` | Implements the commands. |
-//! | `client` | Runs commands as transactions of the request service. |
+//! | `client`, `sharded_command` | Run commands as transactions of the request service. |
 //! | `keyspace`, `rules`, `discards` | Map keys to records, and apply the logout rules. |
 //! | `script` | Runs Lua scripts. |
 //! | `channels`, `events` | Implement pub/sub and keyspace notifications. |
@@ -30,11 +30,13 @@ mod forwarded;
 mod keyspace;
 mod listener;
 mod loading;
+mod number;
 mod overload;
 mod protocol;
 mod rules;
 mod script;
 mod server;
+mod sharded_command;
 mod stats;
 
 pub use listener::RedisListener;

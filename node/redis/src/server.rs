@@ -275,10 +275,11 @@ async fn receive_pubsub_broadcasts(shared: Arc<SharedServerState>) {
 
 async fn run_maintenance_loop(shared: Arc<SharedServerState>, stopping: CancellationToken) {
     let internal_client = ClientContext::new(shared.clone(), shared.key_service.internal_caller());
+    let mut partitioned_at = None;
     while stopping.run_until_cancelled(tokio::time::sleep(MAINTENANCE_INTERVAL)).await.is_some() {
         shared.pubsub_broker.advance_timers();
         let families = shared.created_key_counts_by_prefix.lock().most_common_prefixes();
         shared.key_service.counters().redis().set_prefixes_without_logout_protection(families);
-        shared.key_event_notifier.emit_expired_events(&internal_client).await;
+        shared.key_event_notifier.emit_expired_events(&internal_client, &mut partitioned_at).await;
     }
 }

@@ -3,6 +3,7 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use std::borrow::Cow;
+use std::num::FpCategory;
 
 use crate::error::{CommandResult, NOT_AN_INTEGER_ERROR, SYNTAX_ERROR, fail_with_reply};
 use crate::protocol::Reply;
@@ -37,6 +38,19 @@ pub(super) fn parse_integer(argument: &[u8]) -> CommandResult<i64> {
     let is_canonical = matches!(argument, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
     let number = str::from_utf8(argument).ok().filter(|_| is_canonical).and_then(|text| text.parse().ok());
     number.map_or_else(|| fail_with_reply(NOT_AN_INTEGER_ERROR), Ok)
+}
+
+/// Parses a decimal number or an infinity. Rejects a number that overflows or underflows.
+pub(super) fn parse_score(argument: &[u8]) -> CommandResult<f64> {
+    let mut mantissa = argument.iter().take_while(|byte| !matches!(byte, b'e' | b'E'));
+    let has_nonzero_digit = mantissa.any(|byte| matches!(byte, b'1'..=b'9'));
+    let is_valid = |score: &f64| match score.classify() {
+        FpCategory::Nan => false,
+        FpCategory::Infinite | FpCategory::Zero => !has_nonzero_digit,
+        FpCategory::Normal | FpCategory::Subnormal => true,
+    };
+    let score = str::from_utf8(argument).ok().and_then(|text| text.parse().ok()).filter(is_valid);
+    score.map_or_else(|| fail_with_reply("ERR value is not a valid float"), Ok)
 }
 
 /// The format of an expiry argument: in seconds or milliseconds, and relative to now or to the Unix epoch.

@@ -150,6 +150,12 @@ fn rename_key(keys: &mut Transaction<'_>, from: &[u8], to: &[u8], overwrites: bo
     if from == to || !overwrites && keys.key_mut(to).exists() {
         return Ok(false);
     }
+    // The new name may not allow shards.
+    if let Some(content) =
+        Some(keys.key_mut(from)).filter(|key| key.has_shards()).and_then(|key| key.content().cloned())
+    {
+        keys.key_mut(to).check_content_size(&content)?;
+    }
     if let Some((content, expires_at_ms)) = keys.key_mut(from).delete_and_take_content() {
         keys.key_mut(to).replace_content_and_expiry(content, expires_at_ms);
     }

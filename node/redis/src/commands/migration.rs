@@ -12,10 +12,11 @@ use sojourn_model::session::RedisKeyGeneration;
 use sojourn_service::service::keys::RedisKeyStatus;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::arguments::{ExpiryFormat, uppercase_keyword};
+use super::arguments::{ExpiryFormat, parse_score, uppercase_keyword};
 use super::{Args, KeyCommandResult};
 use crate::error::{CommandResult, SYNTAX_ERROR, fail_with_reply};
 use crate::keyspace::{KeyContent, KeyInTransaction, Transaction};
+use crate::number::format_double;
 use crate::protocol::Reply;
 
 /// Runs `SOJOURN.INSPECT key`. The reply is `[state, version, last delete, TTL, content...]`.
@@ -75,6 +76,10 @@ fn parse_content(args: Args<'_>) -> CommandResult<Option<KeyContent<'static>>> {
         ("SET", [_, ..]) => {
             KeyContent::Set(items.iter().map(|member| Bytes::copy_from_slice(member)).collect())
         }
+        ("ZSET", [_, ..]) if items.len().is_multiple_of(2) => {
+            let parse = |pair: &[&[u8]]| Ok((Bytes::copy_from_slice(pair[0]), parse_score(pair[1])?));
+            KeyContent::SortedSet(items.chunks_exact(2).map(parse).collect::<CommandResult<_>>()?)
+        }
         _ => return fail_with_reply(SYNTAX_ERROR),
     }))
 }
@@ -111,7 +116,7 @@ fn version(key: &KeyInTransaction<'_>) -> String {
     format!("{:032x}", hasher.digest128())
 }
 
-/// Visits a string's value, a hash's fields and values in turn, or a set's members.
+/// Visits a string's value, a hash's fields and values in turn, or a set's members, each with its score if it has one.
 fn for_each_content_item(key: &KeyInTransaction<'_>, mut visit: impl FnMut(&[u8])) {
     match key.content() {
         None => {}
@@ -123,5 +128,11 @@ fn for_each_content_item(key: &KeyInTransaction<'_>, mut visit: impl FnMut(&[u8]
             }
         }
         Some(KeyContent::Set(members)) => members.iter().for_each(|member| visit(member)),
+        Some(KeyContent::SortedSet(members)) => {
+            for (member, score) in members {
+                visit(member);
+                visit(format_double(*score).as_bytes());
+            }
+        }
     }
 }

@@ -9,10 +9,12 @@ mod keys;
 mod migration;
 mod multi;
 mod pubsub;
+mod ranges;
 mod scripts;
 mod sentinel;
 mod server;
 mod sets;
+mod sorted_sets;
 mod strings;
 mod table;
 

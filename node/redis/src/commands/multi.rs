@@ -168,6 +168,8 @@ impl Connection {
         let permit = self.client_context.acquire_permit("WATCH", Role::Read)?;
         let versions =
             self.client_context.read_key_versions(&permit, names.iter().cloned().collect()).await?;
+        // The versions include those of the keys' shards.
+        let count = count + versions.len().saturating_sub(names.len());
         self.multi_exec_state.watched_key_bytes = bytes + count * WATCHED_KEY_OVERHEAD_BYTES;
         let watched = self
             .multi_exec_state

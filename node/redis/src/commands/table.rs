@@ -12,9 +12,9 @@ use sojourn_service::service::keys::{KeyRequestContext, RedisKeyAccessMode, Redi
 
 use self::KeyPositions::{AllArguments, FirstArgument, KeyValuePairs};
 use super::arguments::{escape_for_error_message, wrong_arity_error};
-use super::{Args, KeyCommandResult, hashes, keys, migration, sets, strings};
+use super::{Args, KeyCommandResult, hashes, keys, migration, ranges, sets, sorted_sets, strings};
 use crate::error::{CommandResult, fail_with_reply};
-use crate::keyspace::{Transaction, WritePlanner};
+use crate::keyspace::{MemberScope, Transaction, WritePlanner, is_expiration_set};
 use crate::protocol::ProtocolVersion;
 
 const READ_ACCESS: RedisKeyAccessMode =
@@ -23,6 +23,12 @@ const WRITE_ACCESS: RedisKeyAccessMode =
     RedisKeyAccessMode { may_write: true, needs_cross_region_lookup: false, needs_locks: false };
 const READ_WRITE_ACCESS: RedisKeyAccessMode =
     RedisKeyAccessMode { may_write: true, needs_cross_region_lookup: true, needs_locks: false };
+
+const NAMED_MEMBERS: ScopeOfArguments = |args| MemberScope::Members(args[2..].to_vec());
+const REMOVED_MEMBERS: ScopeOfArguments = |args| MemberScope::Removal(&args[2..]);
+const ADDED_MEMBERS: ScopeOfArguments = sorted_sets::added_members;
+const RANGE_MEMBERS: ScopeOfArguments = ranges::selected_members;
+const ALL_MEMBERS: ScopeOfArguments = |_| MemberScope::All;
 
 /// All supported commands. The table is searched linearly, so the commands that session libraries send most
 /// often come first.
@@ -62,12 +68,12 @@ pub(crate) static COMMANDS: &[CommandSpec] = &[
     key_command_spec("hlen", 2, READ_ACCESS, FirstArgument, hashes::hlen),
     key_command_spec("hkeys", 2, READ_ACCESS, FirstArgument, hashes::hkeys),
     key_command_spec("hvals", 2, READ_ACCESS, FirstArgument, hashes::hvals),
-    key_command_spec("sadd", -3, WRITE_ACCESS, FirstArgument, sets::sadd),
-    key_command_spec("srem", -3, WRITE_ACCESS, FirstArgument, sets::srem),
-    key_command_spec("smembers", 2, READ_ACCESS, FirstArgument, sets::smembers),
-    key_command_spec("sismember", 3, READ_ACCESS, FirstArgument, sets::sismember),
-    key_command_spec("smismember", -3, READ_ACCESS, FirstArgument, sets::smismember),
-    key_command_spec("scard", 2, READ_ACCESS, FirstArgument, sets::scard),
+    key_command_spec("sadd", -3, WRITE_ACCESS, FirstArgument, sets::sadd).on(NAMED_MEMBERS),
+    key_command_spec("srem", -3, WRITE_ACCESS, FirstArgument, sets::srem).on(REMOVED_MEMBERS),
+    key_command_spec("smembers", 2, READ_ACCESS, FirstArgument, sets::smembers).on(ALL_MEMBERS),
+    key_command_spec("sismember", 3, READ_ACCESS, FirstArgument, sets::sismember).on(NAMED_MEMBERS),
+    key_command_spec("smismember", -3, READ_ACCESS, FirstArgument, sets::smismember).on(NAMED_MEMBERS),
+    key_command_spec("scard", 2, READ_ACCESS, FirstArgument, sets::scard).on(ALL_MEMBERS),
     logout_command_spec("unlink", -2, AllArguments, keys::del),
     key_command_spec("touch", -2, READ_ACCESS, AllArguments, keys::exists),
     key_command_spec("type", 2, READ_ACCESS, FirstArgument, keys::run_type_command),
@@ -79,8 +85,8 @@ pub(crate) static COMMANDS: &[CommandSpec] = &[
     key_command_spec("pttl", 2, READ_ACCESS, FirstArgument, keys::pttl),
     key_command_spec("expiretime", 2, READ_ACCESS, FirstArgument, keys::expiretime),
     key_command_spec("pexpiretime", 2, READ_ACCESS, FirstArgument, keys::pexpiretime),
-    key_command_spec("rename", 3, WRITE_ACCESS, AllArguments, keys::rename),
-    key_command_spec("renamenx", 3, WRITE_ACCESS, AllArguments, keys::renamenx),
+    key_command_spec("rename", 3, WRITE_ACCESS, AllArguments, keys::rename).on(ALL_MEMBERS),
+    key_command_spec("renamenx", 3, WRITE_ACCESS, AllArguments, keys::renamenx).on(ALL_MEMBERS),
     CommandSpec { name: "eval", arity: -3, kind: CommandKind::Eval },
     CommandSpec { name: "evalsha", arity: -3, kind: CommandKind::Eval },
     CommandSpec { name: "script", arity: -2, kind: CommandKind::DatabaseWide },
@@ -89,6 +95,21 @@ pub(crate) static COMMANDS: &[CommandSpec] = &[
     CommandSpec { name: "discard", arity: 1, kind: CommandKind::TransactionControl },
     CommandSpec { name: "watch", arity: -2, kind: CommandKind::TransactionControl },
     CommandSpec { name: "unwatch", arity: 1, kind: CommandKind::ConnectionOrServer },
+    key_command_spec("zadd", -4, WRITE_ACCESS, FirstArgument, sorted_sets::zadd).on(ADDED_MEMBERS),
+    key_command_spec("zincrby", 4, WRITE_ACCESS, FirstArgument, sorted_sets::zadd).on(ADDED_MEMBERS),
+    key_command_spec("zrem", -3, WRITE_ACCESS, FirstArgument, sorted_sets::zrem).on(REMOVED_MEMBERS),
+    key_command_spec("zscore", 3, READ_ACCESS, FirstArgument, sorted_sets::zscore).on(NAMED_MEMBERS),
+    key_command_spec("zmscore", -3, READ_ACCESS, FirstArgument, sorted_sets::zmscore).on(NAMED_MEMBERS),
+    key_command_spec("zcard", 2, READ_ACCESS, FirstArgument, ranges::zcard).on(ALL_MEMBERS),
+    key_command_spec("zcount", 4, READ_ACCESS, FirstArgument, ranges::zcount).on(RANGE_MEMBERS),
+    key_command_spec("zrank", 3, READ_ACCESS, FirstArgument, ranges::zrank).on(ALL_MEMBERS),
+    key_command_spec("zrevrank", 3, READ_ACCESS, FirstArgument, ranges::zrank).on(ALL_MEMBERS),
+    key_command_spec("zrange", -4, READ_ACCESS, FirstArgument, ranges::zrange).on(RANGE_MEMBERS),
+    key_command_spec("zrevrange", -4, READ_ACCESS, FirstArgument, ranges::zrange).on(RANGE_MEMBERS),
+    key_command_spec("zrangebyscore", -4, READ_ACCESS, FirstArgument, ranges::zrange).on(RANGE_MEMBERS),
+    key_command_spec("zrevrangebyscore", -4, READ_ACCESS, FirstArgument, ranges::zrange).on(RANGE_MEMBERS),
+    key_command_spec("zremrangebyrank", 4, WRITE_ACCESS, FirstArgument, ranges::zremrange).on(ALL_MEMBERS),
+    key_command_spec("zremrangebyscore", 4, WRITE_ACCESS, FirstArgument, ranges::zremrange).on(ALL_MEMBERS),
     CommandSpec { name: "keys", arity: 2, kind: CommandKind::DatabaseWide },
     CommandSpec { name: "scan", arity: -2, kind: CommandKind::DatabaseWide },
     CommandSpec { name: "dbsize", arity: 1, kind: CommandKind::DatabaseWide },
@@ -114,8 +135,9 @@ pub(crate) static COMMANDS: &[CommandSpec] = &[
     CommandSpec { name: "client", arity: -2, kind: CommandKind::ConnectionOrServer },
     CommandSpec { name: "command", arity: -1, kind: CommandKind::ConnectionOrServer },
     CommandSpec { name: "config", arity: -2, kind: CommandKind::ConnectionOrServer },
-    key_command_spec("sojourn.inspect", 2, READ_ACCESS, FirstArgument, migration::inspect),
-    key_command_spec("sojourn.cas", -4, WRITE_ACCESS, FirstArgument, migration::compare_and_set),
+    key_command_spec("sojourn.inspect", 2, READ_ACCESS, FirstArgument, migration::inspect).on(ALL_MEMBERS),
+    key_command_spec("sojourn.cas", -4, WRITE_ACCESS, FirstArgument, migration::compare_and_set)
+        .on(ALL_MEMBERS),
     CommandSpec { name: "sojourn.listed", arity: 2, kind: CommandKind::DatabaseWide },
 ];
 
@@ -126,6 +148,16 @@ pub(crate) struct CommandSpec {
     /// least `n`.
     pub(crate) arity: i32,
     pub(crate) kind: CommandKind,
+}
+
+impl CommandSpec {
+    /// Declares which members of a sharded collection the command needs. Its handler may not see any others.
+    const fn on(mut self, scope: ScopeOfArguments) -> Self {
+        if let CommandKind::KeyCommand(command) = &mut self.kind {
+            command.scope = Some(scope);
+        }
+        self
+    }
 }
 
 pub(crate) enum CommandKind {
@@ -152,9 +184,11 @@ pub(crate) struct KeyCommand {
     pub(crate) key_positions: KeyPositions,
     /// Whether the command is still admitted when other requests have exhausted a limit.
     is_logout: bool,
+    scope: Option<ScopeOfArguments>,
     handler: KeyCommandHandler,
 }
 
+type ScopeOfArguments = for<'a> fn(Args<'a>) -> MemberScope<'a>;
 type KeyCommandHandler = for<'t> fn(&'t mut Transaction<'_>, Args<'_>) -> KeyCommandResult<'t>;
 
 /// The positions of the key names among a command's arguments.
@@ -173,7 +207,7 @@ const fn key_command_spec(
     key_positions: KeyPositions,
     handler: KeyCommandHandler,
 ) -> CommandSpec {
-    let command = KeyCommand { access, key_positions, is_logout: false, handler };
+    let command = KeyCommand { access, key_positions, is_logout: false, scope: None, handler };
     CommandSpec { name, arity, kind: CommandKind::KeyCommand(command) }
 }
 
@@ -183,7 +217,7 @@ const fn logout_command_spec(
     key_positions: KeyPositions,
     handler: KeyCommandHandler,
 ) -> CommandSpec {
-    let command = KeyCommand { access: WRITE_ACCESS, key_positions, is_logout: true, handler };
+    let command = KeyCommand { access: WRITE_ACCESS, key_positions, is_logout: true, scope: None, handler };
     CommandSpec { name, arity, kind: CommandKind::KeyCommand(command) }
 }
 
@@ -299,7 +333,21 @@ impl KeyCommand {
         (1..end).step_by(if self.key_positions == KeyValuePairs { 2 } else { 1 })
     }
 
-    /// Runs a single-key command, appends its reply to `output`, and returns its write.
+    pub(crate) fn member_scope<'a>(&self, args: Args<'a>) -> MemberScope<'a> {
+        self.scope.map_or(MemberScope::Existence, |scope| scope(args))
+    }
+
+    /// Returns whether the command uses members of one key that can have shards.
+    pub(crate) fn may_use_shards(&self, command: Command, args: Args<'_>) -> bool {
+        self.scope.is_some()
+            && self.key_positions == FirstArgument
+            && (command.name.starts_with('z')
+                || command.name == "sojourn.inspect"
+                || is_expiration_set(args[1]))
+    }
+
+    /// Runs a single-key command, appends its reply to `output`, and returns its write. The reply is invalid if
+    /// this sets the planner's `needs_shards`.
     #[inline]
     pub(crate) fn run_on_key(
         &self,
@@ -330,6 +378,9 @@ impl KeyCommand {
     ) -> KeyCommandResult<'t> {
         if self.access.needs_cross_region_lookup {
             self.key_names(args).for_each(|name| transaction.key_mut(name).mark_as_read());
+        }
+        for name in self.key_names(args) {
+            transaction.load_members(name, || self.member_scope(args))?;
         }
         (self.handler)(transaction, args)
     }

@@ -234,11 +234,17 @@ fn start_single_key_command(
                     )
                 },
             );
-            if attempted.is_err() {
+            if attempted.is_err() || planner.needs_shards {
                 // The handler may already have written a reply, but the attempt changed nothing.
                 pipeline.staged_replies.truncate(reply_start);
             }
             match attempted {
+                Ok(()) if planner.needs_shards => {
+                    drop(entered);
+                    let keys = smallvec::smallvec![key];
+                    return WaitingCommand::enqueue(client, pipeline, version, (permit, span), keys, request)
+                        .spawn(None);
+                }
                 Ok(()) => client.apply_commit_effects(planner.commit_effects),
                 Err(AttemptError::Failed(failure)) => {
                     Reply::from(failure).encode(version, &mut pipeline.staged_replies)

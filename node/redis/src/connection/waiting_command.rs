@@ -18,6 +18,7 @@ use crate::commands::{Command, KeyCommand, args_as_byte_slices, requests_delete}
 use crate::forwarded::FORWARDED_COMMAND_BYTES_MAX;
 use crate::keyspace::Transaction;
 use crate::protocol::{ProtocolVersion, Reply};
+use crate::sharded_command::ShardedCommand;
 
 /// The memory that a running command needs for each argument, even an empty one, in its lists of arguments,
 /// names and keys.
@@ -113,13 +114,23 @@ impl WaitingCommand {
             Ok(key_command.run(keys, &args).map_or_else(|error| error, |output| output.into_reply()))
         };
         let watched = WatchedKeyVersions::new();
-        let transaction = self.client.run_transaction(
-            &self.permit,
-            names,
-            (key_command.access_for(self.command, &args), wait),
-            &watched,
-            run,
-        );
+        let transaction = async {
+            if key_command.may_use_shards(self.command, &args)
+                && let Some(reply) =
+                    Box::pin(ShardedCommand::try_run(&self.client, &self.permit, key_command, &args)).await?
+            {
+                return Ok(Some(reply));
+            }
+            self.client
+                .run_transaction(
+                    &self.permit,
+                    names,
+                    (key_command.access_for(self.command, &args), wait),
+                    &watched,
+                    run,
+                )
+                .await
+        };
         let outcome = self.client.server_state.key_service.run_with_forwarding(transaction).await;
         outcome.unwrap_or_else(Some).unwrap_or(Reply::Nil)
     }

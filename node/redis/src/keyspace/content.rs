@@ -6,6 +6,7 @@
 //! | a JSON object with `json = true` | one attribute per member, and `redis.members` for their order |
 //! | a set | the set `redis.set` |
 //! | a hash | one attribute per field |
+//! | a sorted set | the set `redis.zset` |
 //! | the name of a listed key | the attribute `redis.key` |
 //!
 //! Regions may concurrently write different types to one key. The first type in the table that is present
@@ -21,11 +22,13 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use sojourn_model::session::view::SessionFieldView;
 use sojourn_model::session::{DecodeError, SessionFieldName, SessionView, Value, ValueKind};
+use sojourn_service::service::keys::shards::{BRANCHES_SET, SCORED_MEMBERS_SET};
 use sojourn_service::service::keys::{
     JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE, REDIS_SET_STORAGE_NAME, STRING_VALUE_ATTRIBUTE,
 };
 
 use super::json::{extract_members_in_given_order, join_json_object, split_json_object};
+use super::shards::{CollectionKind, Entry};
 
 /// The attribute names that are reserved for a Redis key's string value, the order of its JSON members, and
 /// its name. To avoid collisions, a hash field with such a name is escaped, and a JSON object with such a
@@ -41,20 +44,28 @@ const MERGEABLE_JSON_OBJECT_MEMBERS_MAX: usize = 200;
 
 pub(crate) type HashFields<'r> = BTreeMap<Cow<'r, [u8]>, Cow<'r, [u8]>>;
 pub(crate) type SetMembers = BTreeSet<Bytes>;
+/// No score is NaN.
+pub(crate) type ScoredMembers = BTreeMap<Bytes, f64>;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// For a sharded collection, this has only the members that have been loaded.
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum KeyContent<'r> {
     String(Cow<'r, [u8]>),
     /// A hash with at least one field.
     Hash(HashFields<'r>),
     /// A set with at least one member.
     Set(SetMembers),
+    /// A sorted set with at least one member.
+    SortedSet(ScoredMembers),
 }
 
 /// Flags that describe how a Redis key is stored in its record.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct KeyStorageFlags {
     pub(super) stores_key_name: bool,
+    pub(super) has_shards: bool,
+    /// Whether the record has scores or shards.
+    pub(super) uses_format_10: bool,
     /// Whether each write must compare the key's new content with the whole stored record, to find the stored
     /// entries that it must remove. This is needed in two cases: the record stores a JSON object member by
     /// member, or concurrent writes have left it with several Redis types, such as both a string and a hash.
@@ -74,14 +85,18 @@ impl<'r> KeyContent<'r> {
         let mut order = None;
         let mut attributes = Vec::new();
         let mut members = Vec::new();
+        let mut scored = Vec::new();
         view.for_each_entry(&[""; 0], |entry| match entry {
             SessionFieldView::Attribute(STRING_VALUE_ATTRIBUTE, value) => string_value = Some(value.bytes),
             SessionFieldView::Attribute(KEY_NAME_ATTRIBUTE, _) => layout.stores_key_name = true,
             SessionFieldView::Attribute(JSON_MEMBER_ORDER_ATTRIBUTE, value) => order = Some(value.bytes),
             SessionFieldView::Attribute(name, value) => attributes.push((name, value.kind, value.bytes)),
             SessionFieldView::Set(REDIS_SET_STORAGE_NAME, present) => members = present,
+            SessionFieldView::Set(SCORED_MEMBERS_SET, present) => scored = present,
+            SessionFieldView::Set(BRANCHES_SET, present) => layout.has_shards = !present.is_empty(),
             SessionFieldView::Set(..) | SessionFieldView::Counter(..) => {}
         })?;
+        layout.uses_format_10 = layout.has_shards || !scored.is_empty();
         let types = [string_value.is_some(), !members.is_empty(), !attributes.is_empty()];
         layout.needs_full_comparison_on_write =
             order.is_some() || types.into_iter().filter(|is_present| *is_present).count() > 1;
@@ -103,7 +118,11 @@ impl<'r> KeyContent<'r> {
                     .map(|(name, _, value)| (attribute_name_to_field(name), value.into()))
                     .collect(),
             )),
-            _ => None,
+            _ => {
+                let entries = Entry::decode_all(CollectionKind::SortedSet, scored);
+                (!entries.is_empty())
+                    .then(|| Self::SortedSet(entries.iter().map(Entry::to_member_and_score).collect()))
+            }
         };
         Ok((content, layout))
     }
@@ -114,6 +133,31 @@ impl<'r> KeyContent<'r> {
             Self::String(_) => "string",
             Self::Hash(_) => "hash",
             Self::Set(_) => "set",
+            Self::SortedSet(_) => "zset",
+        }
+    }
+
+    pub(super) fn collection_kind(&self) -> Option<CollectionKind> {
+        match self {
+            Self::Set(_) => Some(CollectionKind::Set),
+            Self::SortedSet(_) => Some(CollectionKind::SortedSet),
+            Self::String(_) | Self::Hash(_) => None,
+        }
+    }
+
+    /// Returns the members of a set or a sorted set.
+    pub(super) fn members(&self) -> impl Iterator<Item = &Bytes> {
+        let plain = if let Self::Set(members) = self { Some(members) } else { None };
+        let scored = if let Self::SortedSet(members) = self { Some(members.keys()) } else { None };
+        plain.into_iter().flatten().chain(scored.into_iter().flatten())
+    }
+
+    /// Returns a member's score, which is 0 in a set.
+    pub(super) fn score_of(&self, member: &[u8]) -> Option<f64> {
+        match self {
+            Self::Set(members) => members.contains(member).then_some(0.0),
+            Self::SortedSet(members) => members.get(member).copied(),
+            Self::String(_) | Self::Hash(_) => None,
         }
     }
 
@@ -124,7 +168,7 @@ impl<'r> KeyContent<'r> {
             Self::Hash(fields) => {
                 fields.iter().map(|(field, value)| stored_field_name_len(field) + value.len()).sum()
             }
-            Self::Set(members) => members.iter().map(Bytes::len).sum(),
+            Self::Set(_) | Self::SortedSet(_) => self.members().map(Bytes::len).sum(),
         }
     }
 
@@ -143,7 +187,7 @@ impl<'r> KeyContent<'r> {
             Self::Hash(fields) => {
                 fields.iter().map(|(field, value)| field_to_attribute(field, value)).collect()
             }
-            Self::Set(_) => Vec::new(),
+            Self::Set(_) | Self::SortedSet(_) => Vec::new(),
         }
     }
 }

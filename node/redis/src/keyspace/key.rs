@@ -9,10 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use sojourn_base::status::Failure;
-use sojourn_model::session::RedisKeyGeneration;
+use sojourn_model::session::{Key, RedisKeyGeneration};
 use sojourn_service::service::keys::{KeyRequestContext, RedisKeyStatus, RedisKeyView};
 
-use super::content::{HashFields, KeyContent, KeyStorageFlags, SetMembers, stored_field_name_len};
+use super::content::{
+    HashFields, KeyContent, KeyStorageFlags, ScoredMembers, SetMembers, stored_field_name_len,
+};
+use super::shards::CollectionKind;
+use super::spring;
 use crate::error::{CommandResult, WRONG_TYPE_ERROR, fail_with_reply};
 
 /// The state of one Redis key during a transaction, including the changes that have not been committed yet.
@@ -39,6 +43,10 @@ pub(super) struct StoredKeyState<'r> {
     /// was deleted. A hash or set whose last element was removed can still have a record, with no content.
     pub(super) encoded_record_if_live: Option<&'r Bytes>,
     pub(super) has_content: bool,
+    pub(super) is_logged_out_spring_session: bool,
+    pub(super) record_key: Key,
+    /// Whether every node can read sorted sets and shards.
+    pub(super) allows_format_10: bool,
     pub(super) has_ttl: bool,
     pub(super) storage_flags: KeyStorageFlags,
     pub(super) principal: &'r str,
@@ -55,6 +63,8 @@ pub(super) struct PendingKeyChanges {
     /// Whether the stored content was replaced as a whole, for example by a delete, a rename or a change of
     /// type.
     pub(super) is_content_fully_replaced: bool,
+    /// Whether the stored members are gone without having been removed one by one.
+    pub(super) drops_stored_members: bool,
     /// The names of the hash fields or set members that were written or removed.
     pub(super) changed_fields_or_members: BTreeSet<Bytes>,
     pub(super) is_ttl_changed: bool,
@@ -78,6 +88,9 @@ impl<'r> KeyInTransaction<'r> {
             can_recreate_key_in_same_record: true,
             encoded_record_if_live: None,
             has_content: false,
+            is_logged_out_spring_session: false,
+            record_key: Key([0; 16]),
+            allows_format_10: true,
             has_ttl: false,
             storage_flags: KeyStorageFlags::default(),
             principal: "",
@@ -101,11 +114,19 @@ impl<'r> KeyInTransaction<'r> {
         self.stored_state.generation = key_view.redis_key_generation;
         self.stored_state.can_recreate_key_in_same_record = key_view.can_recreate_key_in_same_record;
         self.stored_state.absolute_deadline_ms = key_view.expiry_limit_if_recreated_ms;
+        self.stored_state.record_key = key_view.record_key;
+        self.stored_state.allows_format_10 = key_view.allows_format_10;
         if let Some(live) = &mut key_view.live_key {
             (self.content, self.stored_state.storage_flags) =
                 KeyContent::from_record(&mut live.record_view).map_err(Failure::from)?;
             self.stored_state.encoded_record_if_live = Some(live.record_view.record());
             self.stored_state.has_content = self.content.is_some();
+            if let Some(content) = &self.content {
+                self.stored_state.is_logged_out_spring_session =
+                    spring::is_logged_out_session(self.name, content);
+                // Any members have lost to a concurrent write of another type.
+                self.pending_changes.drops_stored_members = content.collection_kind().is_none();
+            }
             self.stored_state.principal = live.principal;
             self.stored_state.absolute_deadline_ms = live.absolute_deadline_ms();
             self.expires_at_ms = live.expires_at_ms();
@@ -159,6 +180,14 @@ impl<'r> KeyInTransaction<'r> {
         match &self.content {
             None => Ok(None),
             Some(KeyContent::Set(members)) => Ok(Some(members)),
+            Some(_) => fail_with_reply(WRONG_TYPE_ERROR),
+        }
+    }
+
+    pub(crate) fn as_sorted_set(&self) -> CommandResult<Option<&ScoredMembers>> {
+        match &self.content {
+            None => Ok(None),
+            Some(KeyContent::SortedSet(members)) => Ok(Some(members)),
             Some(_) => fail_with_reply(WRONG_TYPE_ERROR),
         }
     }
@@ -243,34 +272,6 @@ impl<'r> KeyInTransaction<'r> {
         Ok(added)
     }
 
-    /// Adds members to a set, and returns the number of members that were not present before.
-    pub(crate) fn add_set_members(&mut self, members: &[&[u8]]) -> CommandResult<usize> {
-        let limits = self.request_context.limits;
-        let present = self.as_set()?;
-        let is_new = |member: &&&[u8]| present.is_none_or(|present| !present.contains(**member));
-        let new: SetMembers =
-            members.iter().filter(is_new).map(|member| Bytes::copy_from_slice(member)).collect();
-        let added = new.len();
-        if added == 0 {
-            return Ok(0);
-        }
-        let bytes = self.content.as_ref().map_or(0, KeyContent::size_bytes)
-            + new.iter().map(Bytes::len).sum::<usize>();
-        check_size_limit("a set", bytes, limits.content_bytes_max, "bytes")?;
-        check_size_limit(
-            "a set",
-            present.map_or(0, SetMembers::len) + added,
-            limits.set_members_max,
-            "members",
-        )?;
-        self.prepare_for_content_write();
-        self.pending_changes.changed_fields_or_members.extend(new.iter().cloned());
-        if let KeyContent::Set(present) = self.content.get_or_insert(KeyContent::Set(SetMembers::new())) {
-            present.extend(new);
-        }
-        Ok(added)
-    }
-
     /// Removes hash fields or set members, and returns the number removed. The key ceases to exist when its
     /// last entry is removed.
     pub(crate) fn remove_fields_or_members(&mut self, names: &[&[u8]]) -> usize {
@@ -279,6 +280,7 @@ impl<'r> KeyInTransaction<'r> {
             let (was_present, is_empty) = match &mut self.content {
                 Some(KeyContent::Hash(fields)) => (fields.remove(*name).is_some(), fields.is_empty()),
                 Some(KeyContent::Set(members)) => (members.remove(*name), members.is_empty()),
+                Some(KeyContent::SortedSet(members)) => (members.remove(*name).is_some(), members.is_empty()),
                 _ => break,
             };
             if was_present {
@@ -287,7 +289,8 @@ impl<'r> KeyInTransaction<'r> {
                 self.pending_changes.changed_fields_or_members.insert(Bytes::copy_from_slice(name));
             }
             if is_empty {
-                self.take_content();
+                self.content = None;
+                self.pending_changes.is_content_fully_replaced = true;
                 self.pending_changes.emits_del_event = true;
             }
         }
@@ -313,7 +316,7 @@ impl<'r> KeyInTransaction<'r> {
     /// Replaces the key's content and expiry time. `RENAME` calls this on its destination key.
     pub(crate) fn replace_content_and_expiry(&mut self, content: KeyContent<'r>, expires_at_ms: Option<u64>) {
         self.prepare_for_content_write();
-        self.pending_changes.is_content_fully_replaced = true;
+        self.take_content();
         self.content = Some(content);
         self.set_expiry(expires_at_ms);
     }
@@ -335,14 +338,22 @@ impl<'r> KeyInTransaction<'r> {
             (Some(KeyContent::Set(old)), KeyContent::Set(new)) => {
                 changes.changed_fields_or_members.extend(old.symmetric_difference(new).cloned());
             }
-            _ => changes.is_content_fully_replaced = true,
+            (Some(KeyContent::SortedSet(old)), KeyContent::SortedSet(new)) => {
+                let differing =
+                    old.keys().chain(new.keys()).filter(|member| old.get(*member) != new.get(*member));
+                changes.changed_fields_or_members.extend(differing.cloned());
+            }
+            _ => {
+                changes.is_content_fully_replaced = true;
+                changes.drops_stored_members = true;
+            }
         }
         self.prepare_for_content_write();
         self.content = Some(content);
         Ok(())
     }
 
-    fn check_content_size(&self, content: &KeyContent<'_>) -> CommandResult<()> {
+    pub(crate) fn check_content_size(&self, content: &KeyContent<'_>) -> CommandResult<()> {
         let limits = self.request_context.limits;
         match content {
             KeyContent::String(value) => self.check_string_size(value.len()),
@@ -352,19 +363,20 @@ impl<'r> KeyInTransaction<'r> {
                 check_size_limit("a hash", content.size_bytes(), limits.content_bytes_max, "bytes")?;
                 check_size_limit("a hash", fields.len(), limits.hash_fields_max, "fields")
             }
-            KeyContent::Set(members) => {
-                check_size_limit("a set", content.size_bytes(), limits.content_bytes_max, "bytes")?;
-                check_size_limit("a set", members.len(), limits.set_members_max, "members")
+            KeyContent::Set(members) => self.check_new_members(CollectionKind::Set, None, members.iter()),
+            KeyContent::SortedSet(members) => {
+                self.check_new_members(CollectionKind::SortedSet, None, members.keys())
             }
         }
     }
 
     fn take_content(&mut self) -> Option<KeyContent<'r>> {
         self.pending_changes.is_content_fully_replaced = true;
+        self.pending_changes.drops_stored_members = true;
         self.content.take()
     }
 
-    fn prepare_for_content_write(&mut self) {
+    pub(super) fn prepare_for_content_write(&mut self) {
         if self.content.is_none() {
             // A new key must not inherit the TTL of content that was deleted earlier. This also applies the
             // namespace's maximum TTL.
@@ -375,7 +387,7 @@ impl<'r> KeyInTransaction<'r> {
     }
 }
 
-fn check_size_limit(subject: &str, actual: usize, limit: usize, unit: &str) -> CommandResult<()> {
+pub(super) fn check_size_limit(subject: &str, actual: usize, limit: usize, unit: &str) -> CommandResult<()> {
     if actual > limit {
         return fail_with_reply(format!(
             "ERR {subject} may have at most {limit} {unit}, but this command would result in {actual} \

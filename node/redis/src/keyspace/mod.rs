@@ -2,10 +2,12 @@
 //!
 //! | module | responsibility |
 //! |---|---|
-//! | `content` | Maps strings, hashes and sets to records. |
-//! | `key` | Tracks the state of one key during a transaction. |
+//! | `content` | Maps strings, hashes, sets and sorted sets to records. |
+//! | `key`, `members` | Track the state of one key during a transaction. |
 //! | `plan` | Turns a key's changes into a write, or discards them under a logout rule. |
 //! | `json`, `principal` | Parse values to split JSON objects and to find the logged-in user. |
+//! | `shards` | Spreads a large collection over several records. |
+//! | `spring` | Recognizes the logouts and indexes of Spring Session. |
 //! | `read_history` | Tracks a connection's reads for the `if_seen_absent` rule. |
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
@@ -13,22 +15,28 @@
 mod content;
 mod json;
 mod key;
+mod members;
 mod plan;
 mod principal;
 mod read_history;
+mod shards;
+mod spring;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 use sojourn_model::command::RedisKeyWrite;
 use sojourn_service::service::keys::{CommandHandlerOutcome, KeyRequestContext, RedisKeyView};
 
-pub(super) use content::{HashFields, KeyContent, SetMembers};
+pub(super) use content::{HashFields, KeyContent, ScoredMembers, SetMembers};
 pub(super) use key::KeyInTransaction;
 pub(super) use plan::{AFTER_DELETE_RULES_BY_STORED_CODE, CommitEffects, WritePlanner};
 pub(super) use read_history::RecentlyReadKeys;
+pub(super) use shards::{MemberScope, ScoreRange, ShardId, Shards};
+pub(super) use spring::{is_expiration_set, is_expiry_trigger};
 
+use self::shards::needs_placement;
 use super::error::{CommandResult, fail_with_reply};
 use super::protocol::Reply;
 
@@ -57,21 +65,29 @@ pub(super) struct Transaction<'r> {
     /// The keys that a script used without declaring them in `KEYS`. They were not loaded and appear to be
     /// absent, so the transaction must be rerun with these keys loaded.
     keys_not_declared_by_script: BTreeMap<Bytes, KeyInTransaction<'r>>,
+    shards: Shards,
     total_reply_bytes: usize,
     total_input_bytes: usize,
 }
 
 impl<'r> Transaction<'r> {
+    /// `shards` has the snapshots that the transaction may read in addition to its keys.
     pub(super) fn from_key_views(
         keys: Vec<(&'r [u8], RedisKeyView<'r>)>,
         request_context: &'r KeyRequestContext<'r>,
+        mut shards: Shards,
     ) -> CommandResult<Self> {
-        let open = |(name, mut key_view)| {
+        let open = |(index, (name, mut key_view))| {
             let mut key = KeyInTransaction::new_absent(name, request_context);
-            key.load_stored_state(&mut key_view).map(|()| key)
+            match ShardId::from_name(name) {
+                // The absent key only keeps the indexes of the others in line with the request's.
+                Some(id) => shards.add_writable(id, index, &key_view)?,
+                None => key.load_stored_state(&mut key_view)?,
+            }
+            Ok(key)
         };
         let keys: SmallVec<[KeyInTransaction<'r>; 1]> =
-            keys.into_iter().map(open).collect::<CommandResult<_>>()?;
+            keys.into_iter().enumerate().map(open).collect::<CommandResult<_>>()?;
         let key_index_by_name = match keys.len() {
             1 => BTreeMap::new(),
             _ => keys.iter().enumerate().map(|(index, key)| (key.name, index)).collect(),
@@ -81,6 +97,7 @@ impl<'r> Transaction<'r> {
             keys,
             key_index_by_name,
             keys_not_declared_by_script: BTreeMap::new(),
+            shards,
             total_reply_bytes: 0,
             total_input_bytes: 0,
         })
@@ -96,6 +113,7 @@ impl<'r> Transaction<'r> {
             keys,
             key_index_by_name: BTreeMap::new(),
             keys_not_declared_by_script: BTreeMap::new(),
+            shards: Shards::default(),
             total_reply_bytes: 0,
             total_input_bytes: 0,
         }
@@ -108,14 +126,34 @@ impl<'r> Transaction<'r> {
     }
 
     #[inline]
-    pub(super) fn key_mut(&mut self, name: &[u8]) -> &mut KeyInTransaction<'r> {
-        let index = match &self.keys[..] {
+    fn index_of(&self, name: &[u8]) -> Option<usize> {
+        match &self.keys[..] {
             // Single-key commands usually pass the same slice, so the pointer comparison avoids comparing the
             // bytes.
             [only] => (std::ptr::eq(only.name, name) || only.name == name).then_some(0),
             _ => self.key_index_by_name.get(name).copied(),
-        };
-        match index {
+        }
+    }
+
+    /// If the key has shards, adds their members in `scope` to its content.
+    #[inline]
+    pub(super) fn load_members<'a>(
+        &mut self,
+        name: &[u8],
+        scope: impl FnOnce() -> MemberScope<'a>,
+    ) -> CommandResult<()> {
+        if ShardId::from_name(name).is_some() {
+            return fail_with_reply("ERR this key name is reserved");
+        }
+        if let Some(index) = self.index_of(name).filter(|index| self.keys[*index].has_shards()) {
+            self.shards.load_members(index, &mut self.keys[index], &scope())?;
+        }
+        Ok(())
+    }
+
+    #[inline]
+    pub(super) fn key_mut(&mut self, name: &[u8]) -> &mut KeyInTransaction<'r> {
+        match self.index_of(name) {
             Some(index) => &mut self.keys[index],
             None => self
                 .keys_not_declared_by_script
@@ -161,32 +199,68 @@ impl<'r> Transaction<'r> {
         self.total_reply_bytes + self.total_input_bytes
     }
 
-    /// Returns whether every key that the commands used had been loaded. If a script used an undeclared key,
-    /// the result is `false` and the transaction must be rerun.
+    /// Returns whether every key and shard that the commands used had been loaded. If not,
+    /// the transaction must be rerun.
     pub(super) fn accessed_only_loaded_keys(&self) -> bool {
-        self.keys_not_declared_by_script.is_empty()
+        self.keys_not_declared_by_script.is_empty() && self.shards.is_complete()
     }
 
-    /// Returns the storage writes that commit the transaction. If a script used keys that it did not declare,
-    /// returns their names instead, so that the caller can load them and rerun the transaction.
-    pub(super) fn plan_writes_to_commit(self, planner: &mut WritePlanner<'_>) -> CommandHandlerOutcome {
-        if !self.accessed_only_loaded_keys() {
-            return CommandHandlerOutcome::NeedsMoreKeys(
-                self.keys_not_declared_by_script.into_keys().collect(),
-            );
+    /// Returns the next level of shards that is needed to read all keys completely.
+    pub(super) fn find_unloaded_shards(mut self) -> CommandResult<Vec<Bytes>> {
+        for (index, key) in self.keys.iter().enumerate().filter(|(_, key)| key.has_shards()) {
+            self.shards.add_snapshot(ShardId::Root(index), key.stored_state.encoded_record_if_live)?;
+            self.shards.request(ShardId::Root(index), &MemberScope::All);
         }
-        let mut keys = self.keys;
-        CommandHandlerOutcome::Commit(
-            keys.iter_mut()
-                .enumerate()
-                .filter_map(|(index, key)| Some((index, planner.plan_key_write(key)?)))
-                .collect(),
-        )
+        Ok(self.take_missing_names())
+    }
+
+    fn take_missing_names(&mut self) -> Vec<Bytes> {
+        let shards = self.shards.take_missing().into_iter().map(|(_, name)| name);
+        let undeclared = std::mem::take(&mut self.keys_not_declared_by_script).into_keys();
+        undeclared.chain(shards).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// Returns the storage writes that commit the transaction. If it needs shards, or keys that a script did not
+    /// declare, returns their names instead, so that the caller can load them and rerun the transaction.
+    ///
+    /// See [`Shards::place`] for `nonce`.
+    pub(super) fn plan_writes_to_commit(
+        &mut self,
+        planner: &mut WritePlanner<'_>,
+        nonce: &mut dyn FnMut() -> u64,
+    ) -> CommandResult<CommandHandlerOutcome> {
+        let mut placements = BTreeMap::new();
+        if self.accessed_only_loaded_keys() {
+            for (index, key) in self.keys.iter().enumerate().filter(|(_, key)| needs_placement(key)) {
+                placements.insert(index, self.shards.place(index, key, nonce)?);
+            }
+        }
+        if !self.accessed_only_loaded_keys() {
+            return Ok(CommandHandlerOutcome::NeedsMoreKeys(self.take_missing_names()));
+        }
+        let mut writes = Vec::new();
+        for (index, key) in self.keys.iter_mut().enumerate() {
+            match placements.get(&index) {
+                Some(placement) => writes.extend(self.shards.plan_writes(placement, key, planner)?),
+                None => writes.extend(planner.plan_key_write(key).map(|write| (index, write))),
+            }
+        }
+        Ok(CommandHandlerOutcome::Commit(writes))
     }
 
     /// Returns the write to commit for a single-key transaction, if there is one.
     #[inline]
     pub(super) fn plan_single_key_write(&mut self, planner: &mut WritePlanner<'_>) -> Option<RedisKeyWrite> {
-        planner.plan_key_write(self.keys.first_mut()?)
+        let key = self.keys.first_mut()?;
+        if self.shards.is_complete() && !needs_placement(key) {
+            return planner.plan_key_write(key);
+        }
+        // A new branch needs more keys, so the nonce is never stored. The transaction reports any error.
+        let Ok(CommandHandlerOutcome::Commit(mut writes)) = self.plan_writes_to_commit(planner, &mut || 0)
+        else {
+            planner.needs_shards = true;
+            return None;
+        };
+        writes.pop().map(|(_, write)| write)
     }
 }

@@ -23,6 +23,7 @@ use super::content::{
 use super::key::KeyInTransaction;
 use super::principal::{extract_principal_from_hash_field, extract_principal_from_value};
 use super::read_history::RecentlyReadKeys;
+use super::spring;
 use crate::rules::{KeyPrefixCounter, KeyPrefixRules};
 
 /// The rules for whether a deleted key can be written again, ordered by the code (1 to 3) that a key's record
@@ -40,6 +41,10 @@ const ENTRY_OVERHEAD_BYTES: usize = 16;
 /// The maximum length of a stored key name, in bytes. A key with a longer name does not appear in `KEYS` and
 /// `SCAN`.
 const STORED_KEY_NAME_BYTES_MAX: usize = 64 << 10;
+
+pub(super) fn stored_code_of(rule: WriteAfterDeleteRule) -> u8 {
+    (1..).zip(AFTER_DELETE_RULES_BY_STORED_CODE).find(|(_, coded)| *coded == rule).map_or(0, |(code, _)| code)
+}
 
 /// The side effects to apply after a transaction has committed.
 #[derive(Debug, Default)]
@@ -64,6 +69,8 @@ pub(crate) struct WritePlanner<'a> {
     pub(crate) selected_database: u32,
     /// Whether to collect keyspace notifications. They are needed only if some client is subscribed.
     pub(crate) collects_keyspace_events: bool,
+    /// Set if a command that was given only its key's record must run again as a transaction.
+    pub(crate) needs_shards: bool,
     pub(crate) commit_effects: CommitEffects,
 }
 
@@ -90,6 +97,16 @@ impl WritePlanner<'_> {
         if edits.is_content_written || edits.is_ttl_changed || edits.is_deleted {
             self.plan_write_for_changed_key(key)
         } else {
+            // Spring reads the keys whose events it has missed, for example because the node that tracked them failed.
+            if key.stored_state.status == RedisKeyStatus::Expired
+                && edits.was_read_before_write
+                && self.collects_keyspace_events
+                && spring::is_expiry_trigger(key.name)
+            {
+                self.commit_effects
+                    .expiring_keys
+                    .push((Bytes::copy_from_slice(key.name), key.request_context.now_ms));
+            }
             None
         }
     }
@@ -114,7 +131,13 @@ impl WritePlanner<'_> {
             self.commit_effects.expiring_keys.extend(expiry.map(|at_ms| (name(), at_ms)));
         }
         let (action, changes, ttl_change) = match key.content.take() {
-            Some(content) => self.plan_content_write(key, content, leaves_tombstone),
+            Some(content) => {
+                // The generation of a delete makes the logout win over every write that has not seen it.
+                let logs_out = key.stored_state.has_content
+                    && !key.stored_state.is_logged_out_spring_session
+                    && self.is_final_spring_logout(key.name, &content);
+                self.plan_content_write(key, content, leaves_tombstone || logs_out)
+            }
             None if leaves_tombstone => {
                 // A record in the previous release's format can be deleted only once.
                 let can_delete = key.stored_state.encoded_record_if_live.is_some()
@@ -137,8 +160,12 @@ impl WritePlanner<'_> {
             // The last field or member was removed. Keep the record, so that fields that another region adds
             // concurrently survive.
             None => {
-                let ttl_change =
-                    if key.stored_state.has_ttl { TtlChange::Keep } else { TtlChange::ResetToCreationTtl };
+                // Another region's write to a shard would not remove a new TTL.
+                let ttl_change = if key.stored_state.has_ttl || key.has_shards() {
+                    TtlChange::Keep
+                } else {
+                    TtlChange::ResetToCreationTtl
+                };
                 let changes = Changes {
                     set_auth: build_auth_state_if_user_changed(key, Some(String::new())),
                     ..build_changes_to_replace_content(key, None, false)
@@ -170,7 +197,7 @@ impl WritePlanner<'_> {
             RedisKeyStatus::Deleted | RedisKeyStatus::InvalidatedByLogoutOrRotation
         );
         if key.exists()
-            && (is_logged_out || leaves_tombstone)
+            && (is_logged_out || leaves_tombstone || spring::follows_logout(key))
             && self.write_after_delete_rule(key.name, key.content()) == WriteAfterDeleteRule::Never
         {
             return Some(WriteAfterDeleteRule::Never);
@@ -187,6 +214,11 @@ impl WritePlanner<'_> {
             self.recently_read_keys.lock().key_generation_at_last_read(self.selected_database, key.name)?;
         (is_logged_out || key.stored_state.generation.was_deleted_since(read_generation))
             .then_some(WriteAfterDeleteRule::IfSeenAbsent)
+    }
+
+    fn is_final_spring_logout(&self, name: &[u8], content: &KeyContent<'_>) -> bool {
+        spring::is_logged_out_session(name, content)
+            && self.key_rules.write_after_delete_rule(name) == WriteAfterDeleteRule::Never
     }
 
     fn write_after_delete_rule(&self, name: &[u8], content: Option<&KeyContent<'_>>) -> WriteAfterDeleteRule {
@@ -295,10 +327,7 @@ impl WritePlanner<'_> {
             creation_cause,
             idle_timeout_ms: ttl_ms.unwrap_or(default_idle_timeout_ms),
             absolute_timeout_ms: remaining_ms.min(key.request_context.limits.absolute_timeout_ms),
-            redis_after_delete_rule_code: (1..)
-                .zip(AFTER_DELETE_RULES_BY_STORED_CODE)
-                .find(|(_, tagged)| *tagged == rule)
-                .map_or(0, |(tag, _)| tag),
+            redis_after_delete_rule_code: stored_code_of(rule),
         }
     }
 
@@ -319,6 +348,7 @@ impl WritePlanner<'_> {
                 value,
                 self.key_rules.paths_to_username_field(key.name, Some(value)),
             ),
+            KeyContent::Hash(_) if self.is_final_spring_logout(key.name, content) => Some(String::new()),
             KeyContent::Hash(fields) => {
                 let (field, path) =
                     self.key_rules.paths_to_username_field(key.name, None).first()?.split_first()?;
@@ -332,7 +362,7 @@ impl WritePlanner<'_> {
                     .get(field.as_bytes())
                     .map_or(Some(String::new()), |value| extract_principal_from_hash_field(value, path))
             }
-            KeyContent::Set(_) => None,
+            KeyContent::Set(_) | KeyContent::SortedSet(_) => None,
         }
     }
 }
@@ -377,7 +407,10 @@ fn would_overflow(key: &KeyInTransaction<'_>, content: &KeyContent<'_>, record: 
             .filter(|(field, _)| is_written(field))
             .map(|(field, value)| stored_field_name_len(field) + value.len())
             .collect(),
-        KeyContent::Set(members) => members.iter().filter(|it| is_written(it)).map(Bytes::len).collect(),
+        _ if content.collection_kind().is_some_and(|kind| key.can_be_sharded(kind)) => return false,
+        KeyContent::Set(_) | KeyContent::SortedSet(_) => {
+            content.members().filter(|it| is_written(it)).map(Bytes::len).collect()
+        }
     };
     let mut bytes =
         record.len() + written_sizes.iter().map(|size| size + ENTRY_OVERHEAD_BYTES).sum::<usize>();
@@ -426,7 +459,8 @@ fn diff_against_stored_content(
         {
             build_changes_to_replace_content(key, Some(content), merges_json)
         }
-        KeyContent::String(_) => key_content_to_changes(content, false),
+        // `Shards::plan_writes` adds the changes to a sorted set's members.
+        KeyContent::String(_) | KeyContent::SortedSet(_) => key_content_to_changes(content, false),
         KeyContent::Hash(fields) => {
             let mut changes = Changes::default();
             for field in touched {

@@ -6,6 +6,8 @@ use std::borrow::Cow;
 
 use bytes::{BufMut, Bytes};
 
+use crate::number::format_double;
+
 /// The RESP version that a connection uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ProtocolVersion {
@@ -24,6 +26,8 @@ pub(crate) enum Reply {
     /// An error message. It starts with an uppercase error code, which clients use to classify it.
     Error(String),
     Integer(i64),
+    /// RESP2 encodes it as a bulk string.
+    Double(f64),
     /// A binary-safe bulk string.
     BulkString(Bytes),
     /// A null bulk string, such as the reply to `GET` for a missing key.
@@ -33,6 +37,8 @@ pub(crate) enum Reply {
     Array(Vec<Reply>),
     /// A map. RESP2 encodes it as an array of alternating names and values.
     Map(Vec<(Reply, Reply)>),
+    /// An array of two-element arrays. RESP2 encodes it as one flat array.
+    Pairs(Vec<(Reply, Reply)>),
     /// Human-readable text, such as the `INFO` reply. RESP2 encodes it as a bulk string.
     VerbatimString(String),
     /// An unordered set. RESP2 encodes it as an array.
@@ -69,7 +75,7 @@ impl Reply {
             Self::Array(items) | Self::Set(items) | Self::Push(items) => {
                 items.iter().map(Self::memory_bytes).sum()
             }
-            Self::Map(entries) => {
+            Self::Map(entries) | Self::Pairs(entries) => {
                 entries.iter().map(|(name, value)| name.memory_bytes() + value.memory_bytes()).sum()
             }
             _ => 0,
@@ -111,7 +117,19 @@ impl Reply {
                 items,
                 version,
             ),
-            Self::Map(entries) => {
+            Self::Double(number) if version == ProtocolVersion::Resp3 => {
+                append_line(out, b',', format_double(*number).as_bytes())
+            }
+            Self::Double(number) => Self::encode_bulk_string(format_double(*number).as_bytes(), out),
+            Self::Pairs(pairs) if version == ProtocolVersion::Resp3 => {
+                append_number_line(out, b'*', pairs.len());
+                for (first, second) in pairs {
+                    append_number_line(out, b'*', 2);
+                    first.encode(version, out);
+                    second.encode(version, out);
+                }
+            }
+            Self::Map(entries) | Self::Pairs(entries) => {
                 let (kind, items) = if version == ProtocolVersion::Resp3 {
                     (b'%', entries.len())
                 } else {

@@ -5,7 +5,6 @@ mod errors;
 mod interpreter;
 mod library;
 mod limits;
-mod number;
 mod shebang;
 mod slots;
 #[cfg(test)]

@@ -5,21 +5,19 @@
 use bytes::Bytes;
 use mlua::{Lua, Table, Value};
 
-use super::number::{format_significant_digits, truncate_to_i64};
 use super::{SCRIPT_MEMORY_BYTES_MAX, limits};
+use crate::number::{format_double, truncate_to_i64};
 use crate::protocol::Reply;
 
 /// The maximum nesting depth of a script's reply. The limit also prevents infinite recursion on a table that
 /// contains itself.
 const REPLY_DEPTH_MAX: usize = 64;
-/// The number of significant digits that is enough to round-trip any `f64`.
-const F64_ROUND_TRIP_DIGITS: usize = 17;
 
 /// Converts an argument of `redis.call` to bytes. Returns `None` unless it is a string or a number.
 pub(super) fn to_command_argument(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::String(text) => Some(text.as_bytes().to_vec()),
-        other => Some(format_significant_digits(as_number(other)?, F64_ROUND_TRIP_DIGITS).into_bytes()),
+        other => Some(format_double(as_number(other)?).into_bytes()),
     }
 }
 
@@ -51,7 +49,10 @@ pub(super) fn reply_to_lua(lua: &Lua, reply: &Reply) -> mlua::Result<Value> {
         // A Lua `nil` would end the array that contains it.
         Reply::Nil | Reply::NilArray => Ok(Value::Boolean(false)),
         Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => sequence(&mut items.iter()),
-        Reply::Map(entries) => sequence(&mut entries.iter().flat_map(|(name, value)| [name, value])),
+        Reply::Double(number) => lua.create_string(format_double(*number)).map(Value::String),
+        Reply::Map(entries) | Reply::Pairs(entries) => {
+            sequence(&mut entries.iter().flat_map(|(name, value)| [name, value]))
+        }
     }
 }
 
@@ -108,7 +109,7 @@ impl ReplyBuilder<'_> {
             return Ok(Reply::SimpleString(word.into()));
         }
         if let Some(number) = as_number(&table.raw_get("double")?) {
-            return Ok(Reply::bulk(format_significant_digits(number, F64_ROUND_TRIP_DIGITS)));
+            return Ok(Reply::bulk(format_double(number)));
         }
         if let Some(digits) = self.read_string_field(table, "big_number")? {
             return Ok(Reply::bulk(digits));

@@ -5,7 +5,7 @@
 
 use mlua::{Lua, LuaString, MultiValue, Value};
 
-use crate::script::number::truncate_to_i64;
+use crate::number::truncate_to_i64;
 use crate::script::{errors, limits};
 
 /// The arguments that a script has passed to a Lua library function. Positions start at 1, as in Lua's error

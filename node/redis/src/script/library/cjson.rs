@@ -8,9 +8,9 @@ use mlua::{Lua, Table, Value};
 use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 
 use super::{check_buffer_size, define_function, find_max_index_and_entry_count};
+use crate::number::format_significant_digits;
 use crate::script::errors::error_with_script_line;
 use crate::script::limits;
-use crate::script::number::format_significant_digits;
 use crate::script::values::as_number;
 
 /// The maximum nesting depth that `cjson.encode` accepts. It matches the limit that `serde_json` applies when

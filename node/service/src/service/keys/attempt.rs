@@ -332,6 +332,8 @@ impl RedisFastPathContext<'_> {
                     RedisKeyView::new(record, view, status, principal)
                 }
             };
+            key_view.record_key = key;
+            key_view.allows_format_10 = coordinator.format_10.is_supported();
             match key_view.status {
                 RedisKeyStatus::LocalRecordIncomplete => {
                     Err(AttemptError::MustWait(RedisSlowPathReason::NeedsReplicaQuery))

@@ -47,6 +47,13 @@ impl Default for RedisKeyLimits {
 const LOWERED_VALUE_LIMIT_BYTES: usize = 64 << 10;
 
 impl RedisKeyLimits {
+    /// Unstable. Returns whether the operator has lowered a limit on sets. Only a single record can enforce one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn restricts_sets(&self) -> bool {
+        self.set_members_max < SET_MEMBERS_MAX || self.content_bytes_max < KEY_CONTENT_BYTES_MAX
+    }
+
     pub(super) fn from_policy(policy: &RedisKeyPolicy) -> Self {
         let defaults = SessionLimits::default();
         let limits = policy.session_limits();

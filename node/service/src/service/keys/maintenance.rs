@@ -3,7 +3,7 @@
 //! A global logout or a flush does not modify the keys that it revokes, and a logout is remembered for only
 //! 100 to 200 days. A key without a TTL would come back after that, or would never be garbage-collected. Once
 //! a day, owners therefore turn such keys into tombstones or expired records, and renew the session list
-//! entries of live keys.
+//! entries of live keys. The same scan expires the shards of collections that no longer exist.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -18,6 +18,7 @@ use sojourn_replication::PartitionOwner;
 use super::moved_logins::MovedLogins;
 use super::owner_messages::{CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest};
 use super::record::record_version;
+use super::shards::CheckedLinks;
 use super::{RedisKeyService, RedisKeyStatus};
 
 const MAINTENANCE_LOOP_INTERVAL: Duration = Duration::from_secs(60);
@@ -44,12 +45,13 @@ impl RedisKeyService {
     /// long-lived if its TTL exceeds `RETENTION_AFTER_LAST_USE_MS`, so that it could outlast the record of the
     /// logout. Scans only the partitions whose Redis writes this node commits.
     pub(crate) async fn recheck_validity_of_long_lived_keys(&self) -> Result<(), Failure> {
+        let mut checked_links = CheckedLinks::new();
         for partition in (0..Partition::global(self.coordinator.partition_count).0).map(Partition) {
             let mut after = None;
             while self.partition_owner(partition, 0) == PartitionOwner::ThisNode {
                 let page = self.coordinator.engine.scan(partition, after, RECORDS_PER_SCAN_PAGE).await?;
                 for (key, record) in &page {
-                    self.apply_logouts_to_long_ttl_key(*key, record).await?;
+                    self.apply_logouts_to_long_ttl_key(*key, record, &mut checked_links).await?;
                 }
                 let Some((last, _)) = page.last() else { break };
                 after = Some(*last);
@@ -65,7 +67,12 @@ impl RedisKeyService {
     /// If a logout or a flush has invalidated the key, deletes or expires the key, so that it cannot become
     /// valid again when that record expires. If the key is still valid, renews its entry in its user's
     /// session list.
-    async fn apply_logouts_to_long_ttl_key(&self, key: Key, record: &Bytes) -> Result<(), Failure> {
+    async fn apply_logouts_to_long_ttl_key(
+        &self,
+        key: Key,
+        record: &Bytes,
+        checked_links: &mut CheckedLinks,
+    ) -> Result<(), Failure> {
         let coordinator = &self.coordinator;
         let now_ms = coordinator.engine.trusted_wall_ms()?;
         let view = SessionView::open(record, &coordinator.decode_limits)?;
@@ -82,6 +89,9 @@ impl RedisKeyService {
                 TtlChange::Keep,
             ),
             RedisKeyStatus::Expired => (RedisKeyAction::Update, TtlChange::Set(0)),
+            _ if self.is_orphaned_shard(&view, now_ms, checked_links).await? => {
+                (RedisKeyAction::Update, TtlChange::Set(0))
+            }
             _ => {
                 let principal =
                     view.clone().into_auth_state()?.map(|auth| auth.principal).unwrap_or_default();

@@ -15,6 +15,7 @@
 //! | `record`, `limits`, `name` | The handler's view of a key, the key limits, and the mapping to session IDs. |
 //! | `moved_logins` | Carries a login over to a renamed key. |
 //! | `forwarding` | Runs commands on a new or drained node, which has no partitions. |
+//! | `shards` | Finds the shards that a large collection has left behind. |
 //! | `scripts` | Shares the script cache within the region. |
 //! | `format`, `legacy` | The switch to data format 6, and keys that were stored in format 5. |
 //! | `scan`, `statistics`, `maintenance` | Operations on whole databases. |
@@ -37,6 +38,8 @@ mod record;
 mod route;
 mod scan;
 mod scripts;
+#[doc(hidden)]
+pub mod shards;
 mod statistics;
 mod transaction;
 mod ttl_refresh;
@@ -68,6 +71,8 @@ pub(crate) use scan::ScanResult;
 pub use scripts::ScriptStore;
 pub use statistics::KeyCount;
 pub use transaction::CommandHandlerOutcome;
+#[doc(hidden)]
+pub use transaction::KeySnapshot;
 pub use write::UnacknowledgedWrites;
 
 use self::locks::KeyLockTable;

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use sojourn_model::session::retention::{UNLIMITED_TIMEOUT_MS, has_unlimited_lifetime};
-use sojourn_model::session::{RedisKeyGeneration, SessionView};
+use sojourn_model::session::{Key, RedisKeyGeneration, SessionView};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{RedisKeyLimits, RedisKeyStatus};
@@ -53,6 +53,12 @@ pub struct RedisKeyView<'r> {
     /// epoch. Set only while the cluster uses the older on-disk format (version 5), in which a recreated key
     /// gets a new record.
     pub expiry_limit_if_recreated_ms: Option<u64>,
+    /// Unstable. Where the key is stored.
+    #[doc(hidden)]
+    pub record_key: Key,
+    /// Unstable. Whether every node can read sorted sets and shards.
+    #[doc(hidden)]
+    pub allows_format_10: bool,
     /// The encoded record. Empty if the key has no record.
     pub(crate) encoded_record: &'r [u8],
     /// The key's content and principal. Set only if `status` is `Live`.
@@ -74,6 +80,8 @@ impl<'r> RedisKeyView<'r> {
             redis_key_generation: RedisKeyGeneration::NONE,
             can_recreate_key_in_same_record: true,
             expiry_limit_if_recreated_ms: None,
+            record_key: Key([0; 16]),
+            allows_format_10: false,
             encoded_record: &[],
             live_key: None,
         }
@@ -94,6 +102,8 @@ impl<'r> RedisKeyView<'r> {
             redis_key_generation,
             can_recreate_key_in_same_record: true,
             expiry_limit_if_recreated_ms: None,
+            record_key: Key([0; 16]),
+            allows_format_10: false,
             encoded_record,
             live_key,
         }

@@ -1,5 +1,6 @@
 //! Routes a key operation to a node that can run it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -210,6 +211,23 @@ impl RedisKeyService {
     pub(super) fn is_in_this_region(&self, replica: ReplicaId) -> bool {
         let router = &self.coordinator.router;
         router.membership().nodes.get(&replica).is_some_and(|node| node.region == router.local_region())
+    }
+
+    /// Unstable. Returns whether this node has a link to some node of every other region.
+    #[doc(hidden)]
+    pub fn reaches_all_regions(&self) -> bool {
+        let peers = self.replication.peer_states();
+        let router = &self.coordinator.router;
+        let membership = router.membership();
+        let mut is_reached = BTreeMap::new();
+        for peer in peers {
+            if let Some(node) =
+                membership.nodes.get(&peer.replica).filter(|it| it.region != router.local_region())
+            {
+                *is_reached.entry(&node.region).or_insert(false) |= peer.connected;
+            }
+        }
+        is_reached.into_values().all(|is_reached| is_reached)
     }
 
     /// Returns the other members of the in-sync set.

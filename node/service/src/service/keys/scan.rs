@@ -10,6 +10,7 @@ use sojourn_model::session::{Key, Partition, SessionView};
 use sojourn_replication::GRPC_MESSAGE_TARGET_BYTES;
 
 use super::owner_messages::{PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse};
+use super::shards::{EMPTY_HINT_SET, ROOT_LINK_SET};
 use super::{KEY_NAME_ATTRIBUTE, LiveRedisKey, RedisKeyService, RedisKeyStatus, wire};
 use crate::access::Role;
 use crate::service::RequestPermit;
@@ -212,7 +213,7 @@ impl RedisKeyService {
 }
 
 /// Adds `key` to the counts in `scanned`, and also to the list of names if `include_names` is set. Ignores a
-/// key that has no content. Returns the length of the added name, in bytes.
+/// shard, and a key that has no content. Returns the length of the added name, in bytes.
 fn add_key_to_scan_result(
     scanned: &mut ScanResult,
     mut key: LiveRedisKey<'_>,
@@ -220,13 +221,15 @@ fn add_key_to_scan_result(
 ) -> Result<usize, Failure> {
     let mut name = None;
     let mut has_content = false;
+    let mut is_hidden = false;
     key.record_view.for_each_entry(&[""; 0], |entry| match entry {
         SessionFieldView::Attribute(KEY_NAME_ATTRIBUTE, value) => name = Some(value.bytes),
         SessionFieldView::Attribute(..) => has_content = true,
+        SessionFieldView::Set(ROOT_LINK_SET | EMPTY_HINT_SET, members) => is_hidden |= !members.is_empty(),
         SessionFieldView::Set(_, members) => has_content |= !members.is_empty(),
         SessionFieldView::Counter(..) => {}
     })?;
-    if !has_content {
+    if !has_content || is_hidden {
         return Ok(0);
     }
     scanned.key_counts_by_after_delete_rule

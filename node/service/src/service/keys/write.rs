@@ -13,11 +13,15 @@ use sojourn_replication::{Consistency, PartitionOwnershipView, RegionAck};
 use sojourn_storage::engine::{Durability, EngineError, ExecuteOptions, LoggedWrite, NamespaceUsage};
 
 use super::accounting::UnfinishedRequests;
+use super::shards::{BRANCHES_SET, SCORED_MEMBERS_SET};
 use super::{CONCURRENT_KEYS_MAX, RedisKeyService};
 use crate::access::Role;
 use crate::audit::AuditEntry;
 use crate::coordinator::{Deadline, RedisKeyPolicy};
 use crate::service::RequestPermit;
+
+/// The stored code of the logout rule `never`.
+const NEVER_RULE_CODE: u8 = 3;
 
 /// Writes that have been applied on this node but not yet acknowledged. The responses to their requests must
 /// not be sent until [`RedisKeyService::wait_until_acknowledged`] returns.
@@ -87,6 +91,13 @@ pub(super) enum KeyWriteOutcome {
 /// Returns the `Method` label under which a write is counted in the metrics.
 pub(super) fn metrics_label_for_write(write: &RedisKeyWrite) -> RequestMethod {
     match &write.action {
+        // Such a key is never created again, so this is a logout that keeps the content readable. No quota may stop it.
+        RedisKeyAction::CreateOrReplace(birth)
+            if birth.creation_cause == RedisKeyCreationCause::DeleteAndRecreate
+                && birth.redis_after_delete_rule_code == NEVER_RULE_CODE =>
+        {
+            RequestMethod::Revoke
+        }
         RedisKeyAction::CreateOrReplace(birth)
             if birth.creation_cause != RedisKeyCreationCause::Compaction =>
         {
@@ -152,6 +163,16 @@ impl RedisKeyService {
             limits: Some(self.storage_limits_per_redis_key.clone()),
             ..ExecuteOptions::default()
         };
+        if let Command::WriteRedisKey(write) = command
+            && write
+                .changes
+                .change_sets
+                .iter()
+                .any(|set| matches!(&*set.name, SCORED_MEMBERS_SET | BRANCHES_SET))
+        {
+            // The handler has checked that all nodes support the format. From now on, no older one may join.
+            self.coordinator.select_format_10();
+        }
         let rewrite = self.rewrite_if_flushed(key, command, policy);
         let logged = match engine.try_write_redis_key(key, rewrite.as_ref().unwrap_or(command), &options) {
             Ok(Some(logged)) => logged,

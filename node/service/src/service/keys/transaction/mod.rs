@@ -9,6 +9,7 @@
 
 mod commit;
 mod resume;
+mod snapshot;
 mod standby;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ use sojourn_model::session::{Key, RedisKeyGeneration, SessionView};
 use sojourn_replication::PartitionOwner;
 use tokio::sync::SemaphorePermit;
 
+pub use self::snapshot::KeySnapshot;
 pub(super) use self::standby::CommitCopy;
 use super::accounting::method_of_failed_request;
 use super::key_state::TransactionKeyState;
@@ -527,6 +529,8 @@ impl<'a> Transaction<'a> {
         generations_enabled: bool,
     ) -> Result<RedisKeyView<'r>, Failure> {
         let mut key_view = self.key_view_from_record(slot, status)?;
+        key_view.record_key = slot.record_key;
+        key_view.allows_format_10 = self.service.coordinator.format_10.is_supported();
         let legacy_generation =
             slot.old_format_record_search.as_ref().map_or(0, |resolution| resolution.key_recreation_count);
         key_view.can_recreate_key_in_same_record = key_view.redis_key_generation != RedisKeyGeneration::NONE

@@ -1,6 +1,11 @@
-//! Formats and truncates Lua numbers in the same way as Redis's C code.
+//! Formats and truncates floating-point numbers in the same way as Redis's C code.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
+
+/// Formats `number` with enough digits to parse it again without loss.
+pub(super) fn format_double(number: f64) -> String {
+    format_significant_digits(number, 17)
+}
 
 /// Formats `number` with `digits` significant digits, like `printf("%.{digits}g")`.
 pub(super) fn format_significant_digits(number: f64, digits: usize) -> String {

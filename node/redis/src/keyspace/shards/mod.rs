@@ -1,0 +1,202 @@
+//! Spreads a large collection over a tree of records, so that a write's cost does not depend on its size.
+//!
+//! The key's own record is the root. A full record gets a *branch* of 16 shards, among which a hash divides all further
+//! members. Members never move, so they merge across regions like those of a single record.
+//!
+//! Commands see none of this. Before one runs, the members in its [`MemberScope`] are added to the key's content.
+//! Afterward, `write` sends each changed member to its record.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
+
+mod record;
+mod write;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Bound, RangeBounds};
+
+use bytes::Bytes;
+use sojourn_base::status::Failure;
+use sojourn_service::service::keys::RedisKeyView;
+
+pub(crate) use self::record::{CollectionKind, Entry, ShardId};
+use self::record::{SHARDS_PER_BRANCH, Shard};
+pub(super) use self::write::needs_placement;
+use super::{KeyContent, KeyInTransaction};
+
+/// Keeps the fullest shard within the size limit of a record.
+pub(super) const MEMBER_BYTES_MAX: usize = 1_024;
+
+pub(crate) type ScoreRange = (Bound<f64>, Bound<f64>);
+
+/// The members that a command's result depends on. Every scope also shows whether the key exists.
+pub(crate) enum MemberScope<'a> {
+    Existence,
+    Members(Vec<&'a [u8]>),
+    /// These members, and whether the key exists without them.
+    Removal(&'a [&'a [u8]]),
+    Scores(ScoreRange),
+    All,
+}
+
+impl MemberScope<'_> {
+    /// Returns `None` if the members can be in any shard.
+    pub(crate) fn named_members(&self) -> Option<&[&[u8]]> {
+        match self {
+            Self::Existence => Some(&[]),
+            Self::Members(members) => Some(members),
+            Self::Removal(members) => Some(members),
+            Self::Scores(_) | Self::All => None,
+        }
+    }
+}
+
+/// The shards that a command has loaded, and those that it must load before it runs again.
+#[derive(Clone, Default)]
+pub(crate) struct Shards {
+    loaded: BTreeMap<ShardId, Shard>,
+    missing: BTreeSet<ShardId>,
+}
+
+impl Shards {
+    /// Adds a record that the command may read, unless it is already loaded.
+    pub(crate) fn add_snapshot(&mut self, id: ShardId, record: Option<&Bytes>) -> Result<(), Failure> {
+        if let std::collections::btree_map::Entry::Vacant(vacant) = self.loaded.entry(id) {
+            vacant.insert(Shard::decode(record)?);
+        }
+        Ok(())
+    }
+
+    /// Adds the transaction's key with this index, which the command may also write.
+    pub(crate) fn add_writable(
+        &mut self,
+        id: ShardId,
+        index: usize,
+        view: &RedisKeyView<'_>,
+    ) -> Result<(), Failure> {
+        let shard = Shard::decode(view.live_key.as_ref().map(|live| live.record_view.record()))?;
+        self.loaded.insert(id, Shard { slot: Some((index, view.redis_key_generation)), ..shard });
+        Ok(())
+    }
+
+    pub(crate) fn loaded_names(&self) -> impl Iterator<Item = Bytes> {
+        self.loaded.keys().filter_map(|id| id.name())
+    }
+
+    pub(crate) fn entry_count(&self, id: ShardId) -> usize {
+        self.loaded.get(&id).map_or(0, |shard| shard.entries.len())
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.missing.is_empty()
+    }
+
+    pub(crate) fn take_missing(&mut self) -> Vec<(ShardId, Bytes)> {
+        std::mem::take(&mut self.missing).into_iter().filter_map(|id| Some((id, id.name()?))).collect()
+    }
+
+    /// Returns the loaded records that can store members in `scope`, and marks the others as missing.
+    pub(crate) fn request(&mut self, root: ShardId, scope: &MemberScope<'_>) -> BTreeSet<ShardId> {
+        match scope.named_members() {
+            Some(members) => {
+                members.iter().flat_map(|member| self.request_path(root, Some(member))).collect()
+            }
+            None => self.request_path(root, None).into_iter().collect(),
+        }
+    }
+
+    /// Returns the record that stores `member`, or else the one that it would be added to.
+    pub(crate) fn locate(&self, root: ShardId, member: &[u8]) -> ShardId {
+        let (path, _) = self.walk(root, Some(member));
+        let is_holder = |id: &&ShardId| !self.loaded[*id].entries_of(member).is_empty();
+        // The walk is depth-first, so the first leaf is the one under each record's first branch.
+        let is_leaf = |id: &&ShardId| self.loaded[*id].branches.is_empty();
+        path.iter().find(is_holder).or_else(|| path.iter().find(is_leaf)).copied().unwrap_or(root)
+    }
+
+    /// Adds the stored members in `scope` to the content of the transaction's key with this index.
+    pub(super) fn load_members(
+        &mut self,
+        index: usize,
+        key: &mut KeyInTransaction<'_>,
+        scope: &MemberScope<'_>,
+    ) -> Result<(), Failure> {
+        let root = ShardId::Root(index);
+        self.add_snapshot(root, key.stored_state.encoded_record_if_live)?;
+        let Some(kind) = self.loaded[&root].kind.filter(|kind| key.keeps_stored_members(*kind)) else {
+            return Ok(());
+        };
+        let mut found: Vec<&Entry> = Vec::new();
+        let ids = self.request(root, scope);
+        let all = || ids.iter().flat_map(|id| self.loaded[id].entries.iter());
+        let mut add_entries_of = |member| {
+            let (path, _) = self.walk(root, Some(member));
+            found.extend(path.iter().flat_map(|id| self.loaded[id].entries_of(member)));
+        };
+        match (scope, scope.named_members()) {
+            (_, Some(members)) => members.iter().copied().for_each(add_entries_of),
+            // A later entry of the same member may be outside the range.
+            (MemberScope::Scores(range), _) => {
+                all().filter(|it| range.contains(&it.score())).for_each(|it| add_entries_of(it.member()));
+            }
+            _ => found.extend(all()),
+        }
+        found.retain(|entry| !key.pending_changes.changed_fields_or_members.contains(entry.member()));
+        found.sort_unstable_by_key(|entry| entry.sort_key());
+        key.add_stored_members(kind, &found);
+        let removed = if let MemberScope::Removal(members) = scope { *members } else { &[] };
+        self.load_any_other_member(root, kind, key, &removed.iter().copied().collect());
+        Ok(())
+    }
+
+    /// Makes sure that the content has a member that is not in `removed`, if the collection has one.
+    fn load_any_other_member(
+        &mut self,
+        root: ShardId,
+        kind: CollectionKind,
+        key: &mut KeyInTransaction<'_>,
+        removed: &BTreeSet<&[u8]>,
+    ) {
+        let is_known =
+            key.content().into_iter().flat_map(KeyContent::members).any(|it| !removed.contains(&it[..]));
+        if is_known || !self.is_complete() {
+            return;
+        }
+        let (ids, unloaded) = self.walk(root, None);
+        let changed = &key.pending_changes.changed_fields_or_members;
+        let mut entries = ids.iter().flat_map(|id| self.loaded[id].entries.iter());
+        match entries.find(|entry| !removed.contains(entry.member()) && !changed.contains(entry.member())) {
+            Some(entry) => key.add_stored_members(kind, &[entry]),
+            // Each run doubles the search, which bounds both the runs and the needless reads.
+            None => self.missing.extend(unloaded.into_iter().take(ids.len().max(SHARDS_PER_BRANCH.into()))),
+        }
+    }
+
+    fn request_path(&mut self, root: ShardId, member: Option<&[u8]>) -> Vec<ShardId> {
+        let (ids, unloaded) = self.walk(root, member);
+        self.missing.extend(unloaded);
+        ids
+    }
+
+    /// Returns the loaded and the unloaded records that can store `member`, or any member, in depth-first order.
+    fn walk(&self, root: ShardId, member: Option<&[u8]>) -> (Vec<ShardId>, Vec<ShardId>) {
+        let mut ids = Vec::new();
+        let mut unloaded = Vec::new();
+        // A gRPC client can write any branch into a record, including one that forms a cycle.
+        let mut followed = BTreeSet::new();
+        let mut stack = vec![root];
+        while let Some(id) = stack.pop() {
+            let Some(shard) = self.loaded.get(&id) else {
+                unloaded.push(id);
+                continue;
+            };
+            ids.push(id);
+            for branch in shard.branches.iter().rev().filter(|branch| followed.insert(branch.id)) {
+                match member {
+                    Some(member) => stack.push(branch.child_for(member)),
+                    None => stack.extend(branch.children()),
+                }
+            }
+        }
+        (ids, unloaded)
+    }
+}

@@ -1,0 +1,85 @@
+//! Unstable. The record fields of sorted sets and sharded collections (data format 10), and the detection of shards
+//! whose key is gone. The Redis front end manages everything else about shards.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use sojourn_base::status::Failure;
+use sojourn_model::session::view::SessionFieldView;
+use sojourn_model::session::{DecodeError, Key, SessionValidity, SessionView};
+
+use super::RedisKeyService;
+
+/// The set that stores a sorted set's members with their scores.
+pub const SCORED_MEMBERS_SET: &str = "redis.zset";
+/// The set that identifies the shards below a record.
+pub const BRANCHES_SET: &str = "redis.branches";
+/// The set that marks a shard. Its member is the record key of the Redis key, followed by that record's branch.
+pub const ROOT_LINK_SET: &str = "redis.root";
+/// The set that marks a key whose shards are all empty, so that a scan need not read them.
+pub const EMPTY_HINT_SET: &str = "redis.empty";
+
+/// A younger shard may belong to a commit that has not reached its key's record yet.
+const ORPHAN_AGE_MS_MIN: u64 = 60_000;
+const CACHED_LINKS_MAX: usize = 65_536;
+
+/// Whether each root link that a scan has checked is dangling.
+pub(super) type CheckedLinks = BTreeMap<Bytes, bool>;
+
+impl RedisKeyService {
+    /// Returns whether `record` is a shard that no replica of its key refers to. If one is unreachable, it is not.
+    pub(super) async fn is_orphaned_shard(
+        &self,
+        record: &SessionView<'_>,
+        now_ms: u64,
+        checked: &mut CheckedLinks,
+    ) -> Result<bool, Failure> {
+        let Some(link) = read_set(record.clone(), ROOT_LINK_SET)?.pop() else { return Ok(false) };
+        let Some((root, branch)) = link.split_first_chunk() else { return Ok(false) };
+        if now_ms.saturating_sub(record.created().wall_ms()) < ORPHAN_AGE_MS_MIN {
+            return Ok(false);
+        }
+        if let Some(is_dangling) = checked.get(&link) {
+            return Ok(*is_dangling);
+        }
+        let is_dangling = !self.may_have_branch(Key(*root), branch, now_ms).await?;
+        if checked.len() < CACHED_LINKS_MAX {
+            checked.insert(Bytes::copy_from_slice(&link), is_dangling);
+        }
+        Ok(is_dangling)
+    }
+
+    async fn may_have_branch(&self, root: Key, branch: &[u8], now_ms: u64) -> Result<bool, Failure> {
+        let coordinator = &self.coordinator;
+        let mut copies = Vec::new();
+        if coordinator.router.serves_partition(coordinator.engine.partition_for_key(&root)) {
+            copies.extend(coordinator.engine.read(root).await?.map(|record| record.state));
+        }
+        for (_, response) in self.replication.fetch_from_all_replicas(root).await {
+            match response {
+                Some(copy) if !copy.held_in_part => copies.extend(copy.state),
+                _ => return Ok(true),
+            }
+        }
+        for copy in &copies {
+            let view = SessionView::open(copy, &coordinator.decode_limits)?;
+            let may_refer = match view.liveness(now_ms) {
+                SessionValidity::Live => read_set(view, BRANCHES_SET)?.iter().any(|it| it == branch),
+                liveness => liveness == SessionValidity::Partial,
+            };
+            if may_refer {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+fn read_set(mut record: SessionView<'_>, wanted: &str) -> Result<Vec<Bytes>, DecodeError> {
+    let mut found = Vec::new();
+    record.for_each_entry(&[""; 0], |entry| match entry {
+        SessionFieldView::Set(name, members) if name == wanted => found = members,
+        _ => {}
+    })?;
+    Ok(found)
+}

@@ -1,0 +1,106 @@
+"""The commands of Spring Session's indexed repositories. tests/spring runs the real ones."""
+
+import time
+import uuid
+
+import pytest
+
+from tests.redis_contract.test_regions import is_cut_off
+from tests.support.cluster import Cluster
+from tests.support.polling import wait_until
+
+two_regions = pytest.mark.parametrize("cluster", ["two_regions"], indirect=True)
+
+TIMEOUT = "maxInactiveInterval"
+LOGIN = ("sessionAttr:SPRING_SECURITY_CONTEXT", b'{"authentication":{"principal":{"username":"ada"}}}')
+QUOTA = """
+grant = [{ client = "*", namespaces = ["*"], roles = ["app", "operate"] }]
+quota = [{ namespace = "redis", sessions_max = 1 }]
+"""
+
+
+def new_key(kind=""):
+    return f"spring:session:sessions:{kind}{uuid.uuid4()}"
+
+
+@two_regions
+def test_zero_timeout_is_a_final_logout_that_listeners_can_read(cluster):
+    key = new_key()
+    with cluster.nodes[0].connect() as client, cluster.nodes[1].connect() as stale:
+        client.pipeline([["HMSET", key, TIMEOUT, 1_800, *LOGIN], ["HMSET", key, TIMEOUT, 0]])
+        assert stale("HMSET", key, TIMEOUT, 1_800) == "OK"
+        assert client("HMGET", key, TIMEOUT, LOGIN[0]) == [b"0", LOGIN[1]]
+        client("PEXPIRE", key, 1)
+        wait_until("the key expires", lambda: stale("EXISTS", key) == 0)
+        assert stale.pipeline([["HMSET", key, TIMEOUT, 1_800, *LOGIN], ["EXISTS", key]]) == ["OK", 0]
+
+
+@two_regions
+def test_zero_timeout_is_an_ordinary_write_without_a_logout_rule(cluster):
+    with cluster.nodes[0].connect() as client:
+        client.pipeline([["HSET", "app:sessions:defaults", TIMEOUT, seconds] for seconds in (1, 0, 2)])
+        assert client("HGET", "app:sessions:defaults", TIMEOUT) == b"2"
+
+
+@two_regions
+def test_logout_wins_over_the_other_side_of_a_partition(cluster):
+    saved, outlived, renewed, new_id = (new_key() for _ in range(4))
+    with cluster.nodes[0].connect() as near, cluster.nodes[-1].connect() as far:
+        near.pipeline([["HMSET", key, TIMEOUT, 1_800, *LOGIN] for key in (saved, outlived, renewed)])
+        cluster.settle()
+        with cluster.wan.partitioned():
+            near.pipeline([["HMSET", key, TIMEOUT, 0] for key in (saved, outlived, renewed)])
+            near("PEXPIRE", outlived, 1)
+            for key in (saved, outlived):
+                far.pipeline([["HMSET", key, TIMEOUT, 3_600], ["EXPIRE", key, 3_900]])
+            assert far("RENAME", renewed, new_id) == "OK"
+        cluster.settle()
+        for client in (near, far):
+            assert [client("HGET", key, TIMEOUT) for key in (saved, outlived, new_id)] == [b"0", None, None]
+
+
+@two_regions
+def test_abandoned_expirations_make_room(cluster):
+    now_ms = time.time_ns() // 1_000_000
+    with cluster.nodes[0].connect() as client:
+        for key, count in (("spring:session:sessions:expirations", 2), ("other:expirations", 129)):
+            client("ZADD", key, now_ms - 600_000, "recent", *(it for n in range(127) for it in (now_ms - 7_200_000, n)))
+            assert client.pipeline([["ZADD", key, now_ms, "new"], ["ZCARD", key]]) == [1, count]
+
+
+@two_regions
+def test_cleanup_task_recovers_a_missed_expiry_event(cluster):
+    missed, renamed, new_id = (new_key("expires:") for _ in range(3))
+    with cluster.nodes[0].connect() as client, cluster.nodes[0].connect() as listener:
+        # No node tracks this key, because there is no subscriber yet.
+        client("SET", missed, "", "PX", 1)
+        wait_until("the key expires", lambda: client("EXISTS", missed) == 0)
+        listener("SUBSCRIBE", "__keyevent@0__:expired")
+        assert client("EXISTS", missed) == 0
+        assert listener.read()[2] == missed.encode()
+        # Both names are tracked, and the old one is due first.
+        assert client.pipeline([["SET", renamed, "", "PX", 1_500], ["RENAME", renamed, new_id]]) == ["OK", "OK"]
+        client("PEXPIRE", new_id, 1_600)
+        assert listener.read()[2] == new_id.encode()
+
+
+@two_regions
+def test_no_expiry_event_for_a_session_that_an_unreachable_region_may_be_using(cluster):
+    with cluster.nodes[0].connect() as client, cluster.nodes[0].connect() as listener, cluster.wan.partitioned():
+        listener("SUBSCRIBE", "__keyevent@0__:expired")
+        wait_until("the partition is detected", lambda: is_cut_off(cluster.nodes[0]))
+        for key in (new_key("expires:"), "unrelated"):
+            client("SET", key, "", "PX", 1)
+        assert listener.read()[2] == b"unrelated"
+    cluster.settle()
+
+
+def test_logout_works_at_the_quota(binaries, tmp_path):
+    key = new_key()
+    with Cluster(binaries, tmp_path, eu=1) as cluster:
+        (tmp_path / "grants.toml").write_text(QUOTA)
+        cluster.start(f'access.grants_file = "{tmp_path}/grants.toml"\n')
+        with cluster.nodes[0].connect() as client:
+            assert client("HMSET", key, TIMEOUT, 1_800) == "OK"
+            assert client("HMSET", new_key(), TIMEOUT, 0).text.startswith("OOM")
+            assert client.pipeline([["HMSET", key, TIMEOUT, 0], ["HGET", key, TIMEOUT]]) == ["OK", b"0"]
