@@ -14,8 +14,10 @@ from tests.support.cluster import Cluster
 from tests.support.polling import wait_until
 
 # The permissions that the guide lists.
-IMPORT_ACL = "+info +select +scan +type +pttl +strlen +get +hlen +hgetall +scard +smembers +cluster|nodes +asking"
-EXPORT_ACL = "~sojourn:receipt:* +eval +set +del +hset +hdel +sadd +srem +incr +expire +pexpire +persist"
+IMPORT_ACL = (
+    "+info +select +scan +type +pttl +strlen +get +hlen +hgetall +scard +smembers +zcard +zrange +cluster|nodes +asking"
+)
+EXPORT_ACL = "~sojourn:receipt:* +eval +set +del +hset +hdel +sadd +srem +zadd +zrem +incr +expire +pexpire +persist"
 
 
 @pytest.fixture(scope="module")
@@ -140,6 +142,35 @@ def test_sentinel_failover(servers):
     keys = [f"app:sentinel:{name}" for name in ("stays", "leaves", "idle")]
     migration.wait_for(lambda: sojourn("MGET", *keys) == ["after", None, "before"], "the new master is followed")
     migration.stop()
+
+
+def test_sorted_sets_and_large_expiration_sets(servers):
+    redis = servers.start_redis()
+    sojourn = servers.sojourn()
+    migration = Migration(servers, "app:sorted:", f"127.0.0.1:{redis.port}")
+    sizes = {"app:sorted:small": 3, "app:sorted:large": 1_000}
+    minute = "app:sorted:expirations:4102444800000"
+
+    def migrate_and_compare():
+        migration.once()
+        migration.once("--verify")
+        for key in sizes:
+            assert sojourn("ZRANGE", key, 0, -1, "WITHSCORES") == redis("ZRANGE", key, 0, -1, "WITHSCORES")
+            assert sojourn("TTL", key) > 0
+        assert sorted(sojourn("SMEMBERS", minute)) == sorted(redis("SMEMBERS", minute))
+
+    for key, size in sizes.items():
+        redis("ZADD", key, "-inf", "first", *(part for number in range(size) for part in (f"{number}.1", number)))
+        redis("EXPIRE", key, 6_000)
+    redis("SADD", minute, *range(17_000))
+    migrate_and_compare()
+    for number, (direction, source) in enumerate((("import", redis), ("export", sojourn))):
+        migration.direction = direction
+        for key in sizes:
+            source("ZREM", key, number)
+            source("ZADD", key, number, "first", 7, direction)
+        source("SREM", minute, number)
+        migrate_and_compare()
 
 
 def test_types_and_ttls(servers):

@@ -32,8 +32,8 @@ Examples:
   sojourn import redis --from 10.0.0.5:6379 --prefix sess:
   sojourn import redis --from rediss://ada@cache:6380/2 --from-password-file pw --prefix sess: --every 10s
 
-Strings, hashes and sets are copied. Keys that changed in Sojourn are never overwritten or
-revived. A Redis Cluster is detected automatically. The exit code is 1 if keys were skipped.")]
+Strings, hashes, sets and sorted sets are copied. Keys that changed in Sojourn are never
+overwritten or revived. A Redis Cluster is detected automatically. The exit code is 1 if keys were skipped.")]
 pub(crate) struct ImportRedisArgs {
     /// The Redis server: HOST:PORT, or a redis:// or rediss:// URL.
     #[arg(long, value_name = "URL")]

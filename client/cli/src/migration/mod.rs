@@ -15,6 +15,8 @@
 mod deployment;
 mod endpoint;
 mod error;
+mod key_type;
+mod large_copy;
 mod pass;
 mod plan;
 mod record;

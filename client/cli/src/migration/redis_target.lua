@@ -14,6 +14,8 @@ elseif kind == 'hash' then
   items = redis.call('HGETALL', key)
 elseif kind == 'set' then
   items = redis.call('SMEMBERS', key)
+elseif kind == 'zset' then
+  items = redis.call('ZRANGE', key, 0, -1, 'WITHSCORES')
 end
 local digests = { kind }
 for index, item in ipairs(items) do
@@ -46,15 +48,20 @@ elseif new_kind then
     items = {}
   end
   -- Add before removing, so that the key is never empty, which would emit a `del` event.
-  local step = new_kind == 'hash' and 2 or 1
+  local step = new_kind == 'set' and 1 or 2
+  local remove = ({ hash = 'HDEL', set = 'SREM', zset = 'ZREM' })[new_kind]
   local wanted = {}
   for index = 4, #ARGV, step do
     wanted[ARGV[index]] = true
-    redis.call(new_kind == 'hash' and 'HSET' or 'SADD', key, unpack(ARGV, index, index + step - 1))
+    if new_kind == 'zset' then
+      redis.call('ZADD', key, ARGV[index + 1], ARGV[index])
+    else
+      redis.call(new_kind == 'hash' and 'HSET' or 'SADD', key, unpack(ARGV, index, index + step - 1))
+    end
   end
   for index = 1, #items, step do
     if not wanted[items[index]] then
-      redis.call(new_kind == 'hash' and 'HDEL' or 'SREM', key, items[index])
+      redis.call(remove, key, items[index])
     end
   end
 end

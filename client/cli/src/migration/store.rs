@@ -10,6 +10,8 @@ use sojourn_toolkit::host;
 
 use super::deployment::Deployment;
 use super::error::{MigrationError, MigrationResult};
+use super::key_type::{KEY_BYTES_MAX, KeyType};
+use super::large_copy;
 use super::plan::Action;
 use super::record::{Expiry, Observation, Presence};
 use super::report::Reason;
@@ -17,41 +19,6 @@ use super::report::Reason;
 const REDIS_TARGET_SCRIPT: &str = include_str!("redis_target.lua");
 const RECEIPT_PREFIX: &str = "sojourn:receipt:";
 const CLUSTER_SLOT_COUNT: usize = 16_384;
-/// Sojourn's limit on the content of a key. Key names have the same limit here.
-const KEY_BYTES_MAX: usize = 1 << 20;
-
-/// A supported type, with its Redis commands and Sojourn's limit on its length.
-struct KeyType {
-    name: &'static str,
-    length_command: &'static str,
-    read_command: &'static str,
-    length_max: i64,
-    items_per_element: usize,
-}
-
-static KEY_TYPES: [KeyType; 3] = [
-    KeyType {
-        name: "string",
-        length_command: "STRLEN",
-        read_command: "GET",
-        length_max: 1 << 20,
-        items_per_element: 1,
-    },
-    KeyType {
-        name: "hash",
-        length_command: "HLEN",
-        read_command: "HGETALL",
-        length_max: 4_096,
-        items_per_element: 2,
-    },
-    KeyType {
-        name: "set",
-        length_command: "SCARD",
-        read_command: "SMEMBERS",
-        length_max: 16_384,
-        items_per_element: 1,
-    },
-];
 
 /// A hash tag for each cluster slot, because a script's keys must share a slot.
 static HASH_TAG_BY_SLOT: LazyLock<HashMap<Slot, u32>> = LazyLock::new(|| {
@@ -69,8 +36,8 @@ pub(super) struct Snapshot {
     pub(super) observation: Observation,
     /// The token for compare-and-set.
     version: Vec<u8>,
-    type_name: &'static str,
-    items: Vec<Vec<u8>>,
+    pub(super) type_name: &'static str,
+    pub(super) items: Vec<Vec<u8>>,
 }
 
 pub(super) type ReadResult = Result<Snapshot, Reason>;
@@ -106,10 +73,11 @@ impl Store {
         let sent_ms = host::now_unix_ms();
         let replies = self.deployment.run(name, &commands)?;
         let measured = Expiry { earliest: sent_ms, latest: host::now_unix_ms() };
-        let parse = |reply| {
-            parse_inspection(self.kind, reply, measured).ok_or_else(|| MigrationError::unexpected_reply(name))
+        let parse = |(key, reply): (&Bytes, Value)| {
+            parse_inspection(self.kind, key, reply, measured)
+                .ok_or_else(|| MigrationError::unexpected_reply(name))
         };
-        replies.into_iter().map(parse).collect()
+        keys.iter().zip(replies).map(parse).collect()
     }
 
     fn read_with_standard_commands(&mut self, keys: &[Bytes]) -> MigrationResult<Vec<ReadResult>> {
@@ -118,7 +86,7 @@ impl Store {
         let commands: Vec<_> = keys.iter().map(|key| (&key[..], self.command("TYPE", key))).collect();
         for (index, reply) in self.deployment.run("TYPE", &commands)?.into_iter().enumerate() {
             let name = into_bytes(reply).ok_or_else(|| MigrationError::unexpected_reply("TYPE"))?;
-            readable.extend(find_type(&name).map(|key_type| (index, key_type)));
+            readable.extend(KeyType::find(&name).map(|key_type| (index, key_type)));
             results.push(if name == b"none" {
                 Ok(Snapshot::missing())
             } else {
@@ -130,17 +98,21 @@ impl Store {
             (&keys[index][..], self.command(key_type.length_command, &keys[index]))
         };
         let commands: Vec<_> = readable.iter().map(length).collect();
-        let mut lengths = self.deployment.run("STRLEN, HLEN or SCARD", &commands)?.into_iter();
+        let mut lengths = self.deployment.run("STRLEN, HLEN, SCARD or ZCARD", &commands)?.into_iter();
         readable.retain(|&(index, key_type)| {
             results[index] = Err(Reason::TooLarge);
-            !matches!(lengths.next(), Some(Value::Int(length)) if length > key_type.length_max)
+            !matches!(lengths.next(), Some(Value::Int(length)) if length > key_type.length_max(&keys[index]))
         });
         let read = |&(index, key_type): &(usize, &KeyType)| {
-            [key_type.read_command, "PTTL"].map(|name| (&keys[index][..], self.command(name, &keys[index])))
+            let key = &keys[index][..];
+            let mut content = self.command(key_type.read_command, key);
+            content.arg(key_type.read_arguments);
+            [(key, content), (key, self.command("PTTL", key))]
         };
         let commands: Vec<_> = readable.iter().flat_map(read).collect();
         let sent_ms = host::now_unix_ms();
-        let mut replies = self.deployment.run("GET, HGETALL, SMEMBERS or PTTL", &commands)?.into_iter();
+        let mut replies =
+            self.deployment.run("GET, HGETALL, SMEMBERS, ZRANGE or PTTL", &commands)?.into_iter();
         let measured = Expiry { earliest: sent_ms, latest: host::now_unix_ms() };
         for (index, key_type) in readable {
             let items = match replies.next() {
@@ -153,7 +125,9 @@ impl Store {
                 (Some(items), Some(Value::Int(ttl_ms))) if items.is_empty() || ttl_ms == -2 => {
                     Ok(Snapshot::missing())
                 }
-                (Some(items), Some(Value::Int(ttl_ms))) => Snapshot::live(key_type, items, ttl_ms, measured),
+                (Some(items), Some(Value::Int(ttl_ms))) => {
+                    Snapshot::live(&keys[index], key_type, items, ttl_ms, measured)
+                }
                 // The key's type changed between the commands.
                 _ => Err(Reason::Busy),
             };
@@ -187,15 +161,28 @@ impl Store {
             }
             command
         };
-        let commands: Vec<_> = writes.iter().map(|write| (&write.key[..], build(write))).collect();
-        let replies = self.deployment.run(name, &commands)?;
-        let outcome = |(write, reply): (&Write<'_>, Value)| match reply {
-            Value::Int(0) if write.action != Action::Delete => Ok(Err(Reason::Busy)),
-            Value::Int(_) => Ok(Ok(())),
-            Value::ServerError(_) => Ok(Err(Reason::TooLarge)),
-            _ => Err(MigrationError::unexpected_reply(name)),
-        };
-        writes.iter().zip(replies).map(outcome).collect()
+        let mut commands = Vec::new();
+        // For each command: the index of its write, and whether a reply of 0 means that the key has changed.
+        let mut origins = Vec::new();
+        for (index, write) in writes.iter().enumerate() {
+            let steps =
+                (self.kind == StoreKind::Sojourn).then(|| large_copy::plan_commands(write, now_ms)).flatten();
+            let compares = steps.is_none() && write.action != Action::Delete;
+            for command in steps.unwrap_or_else(|| vec![build(write)]) {
+                commands.push((&write.key[..], command));
+                origins.push((index, compares));
+            }
+        }
+        let mut outcomes = vec![Ok(()); writes.len()];
+        for ((index, compares), reply) in origins.into_iter().zip(self.deployment.run(name, &commands)?) {
+            match reply {
+                Value::Int(0) if compares => outcomes[index] = Err(Reason::Busy),
+                Value::Int(_) => {}
+                Value::ServerError(_) => outcomes[index] = Err(Reason::TooLarge),
+                _ => return Err(MigrationError::unexpected_reply(name)),
+            }
+        }
+        Ok(outcomes)
     }
 
     /// Deletes the receipts of writes whose outcome is in the state file.
@@ -233,10 +220,6 @@ fn receipt_name(key: &[u8]) -> String {
     format!("{RECEIPT_PREFIX}{{{tag}}}:{}", blake3::hash(key).to_hex())
 }
 
-fn find_type(name: &[u8]) -> Option<&'static KeyType> {
-    KEY_TYPES.iter().find(|key_type| key_type.name.as_bytes() == name)
-}
-
 fn into_bytes(value: Value) -> Option<Vec<u8>> {
     match value {
         Value::BulkString(bytes) => Some(bytes),
@@ -251,17 +234,27 @@ fn truncate_hash(hash: blake3::Hash) -> u128 {
 
 /// Parses `[state, version, counter, TTL, content...]`. The counter is the last delete in Sojourn, and the
 /// number of receipts in Redis.
-fn parse_inspection(kind: StoreKind, reply: Value, measured: Expiry) -> Option<ReadResult> {
-    let Value::Array(fields) = reply else { return None };
+fn parse_inspection(kind: StoreKind, key: &[u8], reply: Value, measured: Expiry) -> Option<ReadResult> {
+    let fields = match reply {
+        Value::Array(fields) => fields,
+        Value::ServerError(_) if kind == StoreKind::Sojourn => return Some(Err(Reason::TooLarge)),
+        _ => return None,
+    };
     let mut fields = fields.into_iter();
     let state = into_bytes(fields.next()?)?;
     let version = into_bytes(fields.next()?)?;
     let counter: u64 = String::from_utf8(into_bytes(fields.next()?)?).ok()?.parse().ok()?;
     let Value::Int(ttl_ms) = fields.next()? else { return None };
     let mut snapshot = Snapshot::missing();
-    match (&state[..], find_type(&state)) {
+    match (&state[..], KeyType::find(&state)) {
         (_, Some(key_type)) => {
-            match Snapshot::live(key_type, fields.map(into_bytes).collect::<Option<_>>()?, ttl_ms, measured) {
+            match Snapshot::live(
+                key,
+                key_type,
+                fields.map(into_bytes).collect::<Option<_>>()?,
+                ttl_ms,
+                measured,
+            ) {
                 Ok(live) => snapshot = live,
                 Err(reason) => return Some(Err(reason)),
             }
@@ -288,10 +281,17 @@ impl Snapshot {
     }
 
     /// Builds the snapshot of an existing key, whose TTL was read within the period `measured`.
-    fn live(key_type: &'static KeyType, items: Vec<Vec<u8>>, ttl_ms: i64, measured: Expiry) -> ReadResult {
-        if items.iter().map(Vec::len).sum::<usize>() > KEY_BYTES_MAX {
+    fn live(
+        key: &[u8],
+        key_type: &'static KeyType,
+        mut items: Vec<Vec<u8>>,
+        ttl_ms: i64,
+        measured: Expiry,
+    ) -> ReadResult {
+        if items.iter().map(Vec::len).sum::<usize>() > key_type.bytes_max(key) {
             return Err(Reason::TooLarge);
         }
+        key_type.normalize(&mut items);
         // Servers return fields and members in no particular order.
         let mut elements: Vec<_> = items.chunks(key_type.items_per_element).collect();
         elements.sort_unstable();
@@ -307,7 +307,7 @@ impl Snapshot {
         let mut snapshot = Self { type_name: key_type.name, items, ..Self::missing() };
         snapshot.observation.presence = Presence::Live {
             digest: truncate_hash(hasher.finalize()),
-            is_set: key_type.name == "set",
+            is_set: matches!(key_type.name, "set" | "zset"),
             expiry,
         };
         Ok(snapshot)
