@@ -100,6 +100,13 @@ def test_parallel_adoptions_create_one_session(cluster, nodes):
         assert (node.adopt(session_id, "ada", cart="fig"), node.count_sessions("ada")) == ({"cart": "plum"}, 1)
 
 
+def test_adoption_is_visible_where_a_miss_was_cached(nodes):
+    for node in nodes[:-1]:
+        session_id = new_id()
+        assert [node.get(session_id), nodes[-1].get(session_id)] == ["SESSION_NOT_FOUND"] * 2
+        assert [node.adopt(session_id, "amy"), nodes[-1].get(session_id)] == [{}, {}]
+
+
 @pytest.mark.parametrize(
     ("method", "fields", "reason"),
     [("Revoke", {"reason": "logout"}, REVOKED), ("Rotate", {"graceMs": 0}, "SESSION_ROTATED")],

@@ -1,18 +1,25 @@
 //! Adopts a session from the store that an application used before Sojourn.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::Command;
-use sojourn_model::session::{Key, SessionView};
+use sojourn_model::session::{Key, ReplicaId, SessionView};
 use sojourn_model::step::{SessionCommandError, build_adopted_session};
+use sojourn_replication::ReplicationStatusByRegion;
 use sojourn_storage::engine::{Durability, EngineError};
 
 use super::endings::SESSION_LIMIT_REASON;
 use super::principals::{SessionListEntryId, check_device_name};
 use super::{
-    CreateSessionRequest, Deadline, OperationOutcome, ReadOptions, RequestContext, RequestCoordinator,
-    RequestedSession, ResolvedWriteOptions, SessionOperation, WaitReason, WriteResult, check_principal,
+    CausalToken, CreateSessionRequest, Deadline, OperationOutcome, ReadOptions, RequestContext,
+    RequestCoordinator, RequestedSession, ResolvedWriteOptions, SessionOperation, WaitReason, WriteResult,
+    check_principal,
 };
+
+/// By then, no replica's cached miss is older than the adoption.
+const REPLICATION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 impl RequestCoordinator {
     /// Stores the session unless a reachable replica has it, live or ended, and then reads it. `candidates` are the
@@ -44,6 +51,27 @@ impl RequestCoordinator {
             ..WriteResult::default()
         };
         Ok((target_session.key, result))
+    }
+
+    /// Waits until the reachable replicas have an adopted session. The application deletes its copy next, so a replica
+    /// that has cached a miss would otherwise log the user out.
+    pub(crate) async fn wait_for_adoption_to_replicate(
+        &self,
+        adopted: &WriteResult,
+        is_reachable: impl Fn(&ReplicaId) -> bool,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let CausalToken { partition, vector } = CausalToken::decode(&adopted.causal_token)?;
+        let membership = self.router.membership();
+        let replicas =
+            membership.layout.replicas_for_reads(partition).into_iter().flatten().flat_map(|(_, it)| it);
+        let expected = replicas.filter(|it| **it == self.router.local_replica() || is_reachable(it)).count();
+        let has_arrived = |regions: &ReplicationStatusByRegion| {
+            regions.values().map(|it| it.holding).sum::<usize>() >= expected
+        };
+        let wait = REPLICATION_WAIT_MAX.min(deadline.remaining_wait_time(&*self.env.clock));
+        self.replica_client.wait_coverage(partition, &vector, &has_arrived, wait).await;
+        Ok(())
     }
 
     async fn find_existing_record(
@@ -91,6 +119,8 @@ impl RequestCoordinator {
         let options = ResolvedWriteOptions {
             client_options,
             session_limits: Some(limits.clone()),
+            // This makes the replicas confirm the write.
+            needs_revocation_receipt: true,
             ..ResolvedWriteOptions::default()
         };
         let command = Command::Merge(Box::new(session));

@@ -2,6 +2,7 @@
 
 use sojourn_base::status::Failure;
 use sojourn_model::session::ReplicaId;
+use sojourn_replication::RemoteSessionLookupClient;
 
 use super::dispatch::RoutedRequest;
 use super::{RequestSource, SessionRequestService, SessionResponse, ids};
@@ -73,6 +74,10 @@ impl SessionRequestService {
         let (session_key, result) = self
             .coordinator
             .adopt_session(namespace, target, &candidates, create, id_options.switched_at_ms, deadline)
+            .await?;
+        let reachable = RemoteSessionLookupClient::round_trips(&*self.replication);
+        self.coordinator
+            .wait_for_adoption_to_replicate(&result, |it| reachable.contains_key(it), deadline)
             .await?;
         Ok(SessionResponse {
             outcome: OperationOutcome::Created(result),
