@@ -14,7 +14,7 @@ from tests.support.processes import run, running, wait_for_server
 STORES = {
     "flask": ["msgpack", "json", "cachelib"],
     "laravel": ["phpredis"],
-    "devise": ["marshal", "json"],
+    "devise": ["marshal", "json", "cache", "compressed-cache"],
     "express": [
         "user",
         "userId",

@@ -13,6 +13,7 @@ mod marshal;
 mod msgpack;
 mod php;
 mod pickle;
+mod rails_cache;
 #[cfg(test)]
 mod tests;
 
@@ -57,6 +58,7 @@ pub(super) fn extract_principal_from_value(bytes: &[u8], paths: &[impl AsRef<[St
         [key] if bytes.starts_with(pickle::PICKLE_HEADER) => {
             pickle::extract_principal_from_pickle(bytes, key)
         }
+        _ if rails_cache::is_entry(bytes) => rails_cache::extract_principal(bytes, path),
         _ if bytes.starts_with(marshal::HEADER) => marshal::extract_principal(bytes, path),
         _ if bytes.starts_with(php::ARRAY_HEADER) => php::extract_principal(bytes, path),
         _ if msgpack::starts_with_map(bytes) => msgpack::extract_principal(bytes, path),
