@@ -8,6 +8,7 @@
 //! | `json`, `principal` | Parse values to split JSON objects and to find the logged-in user. |
 //! | `shards` | Spreads a large collection over several records. |
 //! | `spring` | Recognizes the logouts and indexes of Spring Session. |
+//! | `late_login` | Finds the user of a key that was stored before Sojourn could read it. |
 //! | `read_history` | Tracks a connection's reads for the `if_seen_absent` rule. |
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
@@ -15,6 +16,7 @@
 mod content;
 mod json;
 mod key;
+mod late_login;
 mod members;
 mod plan;
 mod principal;

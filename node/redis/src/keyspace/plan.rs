@@ -21,6 +21,7 @@ use super::content::{
     KeyContent, SetMembers, field_to_attribute, field_to_attribute_name, stored_field_name_len,
 };
 use super::key::KeyInTransaction;
+use super::late_login::find_late_login;
 use super::principal::{extract_principal_from_hash_field, extract_principal_from_value};
 use super::read_history::RecentlyReadKeys;
 use super::spring;
@@ -258,7 +259,8 @@ impl WritePlanner<'_> {
                     None => TtlChange::Set(UNLIMITED_TIMEOUT_MS),
                 };
                 let changes = Changes {
-                    set_auth: build_auth_state_if_user_changed(key, principal),
+                    set_auth: find_late_login(self.key_rules, key, &content, principal.as_deref())
+                        .or_else(|| build_auth_state_if_user_changed(key, principal)),
                     ..diff_against_stored_content(key, content, merges_json)
                 };
                 (RedisKeyAction::Update, changes, ttl)

@@ -1,6 +1,7 @@
 //! Manages principals: their session lists, session limits and logouts, including those from identity providers.
 
 mod cache;
+mod late_logins;
 mod list;
 mod login;
 mod logout;

@@ -26,6 +26,7 @@ mod commands;
 mod format;
 mod forwarding;
 mod key_state;
+mod late_logins;
 mod legacy;
 mod limits;
 mod locks;

@@ -335,6 +335,10 @@ impl RedisKeyService {
             .then(|| SessionView::open(record, &coordinator.decode_limits))
             .transpose()?;
         let previous_login = view.clone().map(SessionView::into_auth_state).transpose()?.flatten();
+        // This login stays unlisted, and has seen no logouts, so they end it.
+        if self.is_logged_out_late_login(write, view.as_ref()).await? {
+            return Ok(previous_login);
+        }
         let deadline_ms = match (&write.action, &view) {
             (RedisKeyAction::CreateOrReplace(birth), _) => {
                 write.now_ms.saturating_add(birth.absolute_timeout_ms)

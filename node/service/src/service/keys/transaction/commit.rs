@@ -32,6 +32,7 @@ impl Transaction<'_> {
         statuses: &[RedisKeyStatus],
         mut writes: Vec<(usize, RedisKeyWrite)>,
     ) -> Result<PartitionOwnerResponse, Failure> {
+        self.service.postpone_late_logins(&mut writes);
         let mut moved = MovedLogins::new();
         if writes.len() > 1 && writes.iter().any(|(_, write)| write.changes.set_auth.is_some()) {
             let find =

@@ -1,0 +1,59 @@
+//! Finds a login that a key's content has but its record lacks, because an older release or prefix rule stored it.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
+
+use memchr::memmem;
+use sojourn_model::session::{AuthState, DecodeLimits, SessionView};
+use sojourn_service::coordinator::check_principal;
+
+use super::content::KeyContent;
+use super::key::KeyInTransaction;
+use super::principal::{extract_principal_from_hash_field, extract_principal_from_value};
+use crate::rules::KeyPrefixRules;
+
+/// Returns the login that an update of `key` records late, if any. `written_user` is the user that the update
+/// writes, or `None` if it leaves the user unchanged.
+///
+/// The login has no time, which makes the key's owner apply the user's past global logouts to it.
+pub(super) fn find_late_login(
+    rules: &KeyPrefixRules,
+    key: &KeyInTransaction<'_>,
+    content: &KeyContent<'_>,
+    written_user: Option<&str>,
+) -> Option<AuthState> {
+    let recorded_user = key.stored_state.principal;
+    let user = match written_user {
+        Some(user) if !user.is_empty() && user != recorded_user => {
+            let record = key.stored_state.encoded_record_if_live?;
+            let mut view = SessionView::open(record, &DecodeLimits::default()).ok()?;
+            let (stored_content, _) = KeyContent::from_record(&mut view).ok()?;
+            read_user(rules, key.name, &stored_content?).filter(|stored_user| stored_user == user)?
+        }
+        None if recorded_user.is_empty() && may_name_user(rules, key, content) => {
+            read_user(rules, key.name, content)?
+        }
+        _ => return None,
+    };
+    check_principal(&user).ok()?;
+    Some(AuthState { principal: user.into(), level: 1, ..AuthState::default() })
+}
+
+/// Avoids parsing an unreadable string twice, or an anonymous session at each TTL refresh.
+fn may_name_user(rules: &KeyPrefixRules, key: &KeyInTransaction<'_>, content: &KeyContent<'_>) -> bool {
+    let KeyContent::String(value) = content else { return true };
+    !key.pending_changes.is_content_written
+        && rules
+            .paths_to_username_field(key.name, Some(value))
+            .chunk_by(|path, next| path.first() == next.first())
+            .filter_map(|paths| paths.first()?.first())
+            .any(|field| memmem::find(value, field.as_bytes()).is_some())
+}
+
+fn read_user(rules: &KeyPrefixRules, name: &[u8], content: &KeyContent<'_>) -> Option<String> {
+    if let KeyContent::String(value) = content {
+        return extract_principal_from_value(value, rules.paths_to_username_field(name, Some(value)));
+    }
+    let KeyContent::Hash(fields) = content else { return None };
+    let (field, path) = rules.paths_to_username_field(name, None).first()?.split_first()?;
+    extract_principal_from_hash_field(fields.get(field.as_bytes())?, path)
+}

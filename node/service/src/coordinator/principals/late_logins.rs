@@ -1,0 +1,43 @@
+//! Applies past global logouts to a Redis key whose user is recorded only now, after an upgrade or a new prefix rule.
+
+use sojourn_base::status::Failure;
+use sojourn_model::directory::period::{logout_check_time_ms, logout_record_key};
+use sojourn_model::session::{Register, Session};
+
+use super::PrincipalName;
+use crate::coordinator::RequestCoordinator;
+
+impl RequestCoordinator {
+    /// Returns whether the principal may have had a global logout at or after `since_ms`, allowing for clock skew.
+    pub(crate) async fn has_global_logout_since(
+        &self,
+        name: PrincipalName<'_>,
+        since_ms: u64,
+    ) -> Result<bool, Failure> {
+        if self.load_global_logouts(name).await?.is_empty() {
+            return Ok(false);
+        }
+        let check_ms = logout_check_time_ms(self.engine.trusted_wall_ms()?);
+        let earliest_ms = since_ms.saturating_sub(2 * self.engine.config().clock_offset_max_ms);
+        self.run_request_with_default_deadline(|progress| {
+            // Data format 7 stored the logouts with the list.
+            for key in
+                self.list_of(name).record_keys(check_ms).flat_map(|list| [logout_record_key(list), list])
+            {
+                let record = self.principals_and_policies.try_read_record(key, &progress.loaded_records)?;
+                let Some(record) = record else { continue };
+                let state = Session::decode(&record, &self.decode_limits)?;
+                // Each logout also writes the principal's name, which is the record's only attribute.
+                let attributes = state.body().into_iter().flat_map(|body| body.attributes.values());
+                if attributes
+                    .flat_map(Register::writes)
+                    .any(|write| write.timestamp().wall_ms() >= earliest_ms)
+                {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        })
+        .await
+    }
+}
