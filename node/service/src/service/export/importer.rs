@@ -9,6 +9,7 @@ use sojourn_proto::export::v1 as pb;
 use super::tag::RecordAuthenticator;
 use crate::coordinator::{Deadline, DenialReason, RequestedSession, ResolvedWriteOptions, check_namespace};
 use crate::service::SessionRequestService;
+use crate::service::keys::shards;
 
 /// The maximum number of records in one import request.
 const RECORDS_PER_IMPORT_REQUEST_MAX: usize = 1_024;
@@ -87,6 +88,9 @@ impl SessionRequestService {
         let mut options = ResolvedWriteOptions::default();
         if session.birth.redis_key_generation != sojourn_model::session::RedisKeyGeneration::NONE {
             options.session_limits = Some(self.redis_key_service().prepare_key_import(deadline).await?);
+            if session.body().is_some_and(shards::needs_format_10) {
+                self.coordinator.require_format_10("importing a sorted set or a large set")?;
+            }
         }
         // A user's record may have been full when it was exported, and renaming its origins makes it larger.
         if u32::from(target.partition.0) == self.coordinator.partition_count {

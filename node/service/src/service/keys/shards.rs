@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_model::session::view::SessionFieldView;
-use sojourn_model::session::{DecodeError, Key, SessionValidity, SessionView};
+use sojourn_model::session::{DecodeError, Key, LiveSessionBody, SessionValidity, SessionView};
 
 use super::RedisKeyService;
 
@@ -25,6 +25,11 @@ const CACHED_LINKS_MAX: usize = 65_536;
 
 /// Whether each root link that a scan has checked is dangling.
 pub(super) type CheckedLinks = BTreeMap<Bytes, bool>;
+
+/// Returns whether an older node would misread a Redis key's record.
+pub(crate) fn needs_format_10(body: &LiveSessionBody) -> bool {
+    [SCORED_MEMBERS_SET, BRANCHES_SET, ROOT_LINK_SET].into_iter().any(|name| body.sets.contains_key(name))
+}
 
 impl RedisKeyService {
     /// Returns whether `record` is a shard that no replica of its key refers to. If one is unreachable, it is not.

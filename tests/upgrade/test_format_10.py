@@ -1,4 +1,4 @@
-"""Sorted sets and shards wait until no node of the previous release is left, because it would not see their members."""
+"""The features of data format 10 wait until no node of the previous release is left, because it would misread them."""
 
 import pytest
 
@@ -9,7 +9,7 @@ EXPIRATIONS = "spring:session:expirations:4102444800000"
 SET_MEMBERS_MAX = 16_384
 
 
-def test_sorted_sets_and_shards_wait_for_all_nodes(pytestconfig, binaries, tmp_path):
+def test_new_features_wait_for_all_nodes(pytestconfig, binaries, tmp_path):
     if not pytestconfig.option.old_binaries:
         pytest.skip("the previous release is missing: pass --old-binaries")
     with Cluster(pytestconfig.option.old_binaries.resolve(), tmp_path, eu=1, us=1) as cluster:
@@ -20,8 +20,11 @@ def test_sorted_sets_and_shards_wait_for_all_nodes(pytestconfig, binaries, tmp_p
             node.wait_until_ready()
             cluster.settle()
 
-        first, last = cluster.start().nodes
+        first, last = cluster.start("api.adopted_ids_allowed = true").nodes
         upgrade(first)
+        assert len(cluster.call("eu", "Create", shortId=True)["sessionId"]) == 43
+        with pytest.raises(AssertionError, match="upgrade all nodes"):
+            cluster.call("eu", "Create", adoptedSessionId="x" * 32, switchedAtMs=1)
         with first.connect() as client:
             assert "upgrade all nodes" in client("ZADD", "sorted", 1, "a").text
             assert client("SADD", EXPIRATIONS, *range(SET_MEMBERS_MAX)) == SET_MEMBERS_MAX
