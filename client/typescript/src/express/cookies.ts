@@ -59,8 +59,13 @@ export class CompanionCookies {
     return this.#secrets.some(matches) ? { id, causalToken } : undefined;
   }
 
-  setCausal(settings: Cookie, token: string): string {
-    return CAUSAL_TOKEN.test(token) ? this.#serialize(settings, "causal", token) : this.clear(settings, "causal");
+  setCausal(settings: Cookie, token: string, sessionCookie = ""): string {
+    if (!CAUSAL_TOKEN.test(token)) return this.clear(settings, "causal");
+    // Copying the session cookie's attributes is much cheaper than formatting them again.
+    const start = sessionCookie.indexOf(";");
+    return start < 0
+      ? this.#serialize(settings, "causal", token)
+      : `${this.#name}-causal=${token}${sessionCookie.slice(start)}`;
   }
 
   setInterim(settings: Cookie, cookieId: string, id: string, token = ""): string {

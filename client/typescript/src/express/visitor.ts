@@ -83,7 +83,7 @@ export class Visitor {
       if (cookies.hasInterim && (sendsId || !this.#usesInterim)) values.push(cookies.clear(settings, "interim"));
     }
     if (session.writeToken && this.#unresolvedId === undefined) {
-      values.push(cookies.setCausal(settings, session.writeToken));
+      values.push(cookies.setCausal(settings, session.writeToken, proposed));
     } else if (this.#isTokenStale) {
       // Otherwise every request would wait for the stranded write again.
       values.push(cookies.clear(settings, "causal"));

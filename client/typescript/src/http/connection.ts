@@ -2,13 +2,14 @@
 // and undici does not support `100 Continue`, which makes the failover of writes safe.
 import net from "node:net";
 import tls from "node:tls";
+import { inNextBatch } from "./batch.js";
 import { ResponseParser } from "./response-parser.js";
 
 /** All connections share it, because each read is parsed before the next one starts. */
 const READ_BUFFER = Buffer.alloc(64 * 1024);
 
-/** A response this recent shows that the server is running as well as `100 Continue` would. */
-const JUST_RESPONDED_MS = 2;
+/** A response in the same event loop iteration shows that the server runs, unless the loop was blocked this long. */
+const JUST_RESPONDED_MS = 50;
 
 /** When to withhold the body until `100 Continue`. A request that fails before then was certainly not applied. */
 export type Handshake = "never" | "unless-just-responded" | "always";
@@ -46,6 +47,7 @@ export class Connection {
   #parser: ResponseParser | undefined;
   #isSent = false;
   #isClosed = false;
+  #skipsHandshakeUntil = 0;
 
   constructor(url: URL, ca: string | Buffer | undefined, owner: ConnectionOwner) {
     const isTls = url.protocol === "https:";
@@ -73,10 +75,9 @@ export class Connection {
     this.#isSent = false;
     exchange.onConnection(this);
     const { head, body, handshake } = exchange;
-    const hasJustResponded = this.idleSince !== undefined && performance.now() - this.idleSince < JUST_RESPONDED_MS;
+    const hasJustResponded = performance.now() < this.#skipsHandshakeUntil;
     const skipsHandshake = handshake === "never" || (handshake === "unless-just-responded" && hasJustResponded);
-    // Sending all requests of an event loop iteration together saves most of the cost of waking the receiver.
-    setImmediate(() => {
+    inNextBatch(() => {
       if (this.#exchange !== exchange) return;
       if (skipsHandshake) this.#sendBody(exchange, `${head}\r\n${body}`);
       else this.#socket.write(`${head}expect: 100-continue\r\n\r\n`);
@@ -113,10 +114,16 @@ export class Connection {
   }
 
   #complete(exchange: Exchange, response: ResponseParser): void {
-    exchange.onResponse(response.status, response.text);
+    inNextBatch(() => {
+      exchange.onResponse(response.status, response.text);
+      inNextBatch(() => {
+        this.#skipsHandshakeUntil = 0;
+      });
+    });
     this.#exchange = undefined;
     this.#parser = undefined;
     this.idleSince = performance.now();
+    this.#skipsHandshakeUntil = this.idleSince + JUST_RESPONDED_MS;
     // After an early rejection, the body is still outstanding.
     if (response.isReusable && this.#isSent && this.#socket.writableLength === 0) this.#owner.onIdle(this);
     else this.close();

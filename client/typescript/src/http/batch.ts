@@ -1,0 +1,17 @@
+let pending: (() => void)[] = [];
+
+/**
+ * Runs `action` after the event loop's next I/O phase, together with all others.
+ *
+ * Separate callbacks would each run a request's whole promise chain. In one callback, concurrent requests take each
+ * step together, which makes better use of the CPU's caches. Writes in a burst also wake the receiver less often.
+ */
+export function inNextBatch(action: () => void): void {
+  if (pending.push(action) === 1) setImmediate(runBatch);
+}
+
+function runBatch(): void {
+  const batch = pending;
+  pending = [];
+  for (const action of batch) action();
+}
