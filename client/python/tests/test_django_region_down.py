@@ -40,9 +40,16 @@ def clear(browser):
     assert browser.visit("eu", ["clear"]) == {}
 
 
+def read_and_clear(browser):
+    assert browser.visit("eu", ["get_user"], ["clear"]) == {}
+
+
+ENDINGS = (log_in, log_out, clear, read_and_clear)
+
+
 def test_every_cookie_can_browse_log_in_and_log_out(browser, nodes):
     kinds = [*ALIVE, *DEAD, "renewed here"]
-    browsers = {(kind, action): browser.copy() for kind in kinds for action in (browse, log_in, log_out, clear)}
+    browsers = {(kind, action): browser.copy() for kind in kinds for action in (browse, *ENDINGS)}
     for each in (browser, *browsers.values()):
         each.visit("us", ["login", new_user()])
         converge(nodes, each)
@@ -78,7 +85,7 @@ def test_every_cookie_can_browse_log_in_and_log_out(browser, nodes):
     for kind in ALIVE:
         assert USER in browsers[kind, browse].visit("eu"), kind
         assert "sessionid-interim" not in browsers[kind, browse].cookies
-        for action in (log_in, log_out, clear):
+        for action in ENDINGS:
             eventually(lambda key=keys[kind, action]: is_gone(nodes["us"], key))
     for kind in DEAD:
         each = browsers[kind, browse]

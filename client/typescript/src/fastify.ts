@@ -1,8 +1,9 @@
+import { AsyncLocalStorage } from "node:async_hooks";
 import { ConflictError, SessionEndedError } from "./errors.js";
 import { ignoreEnded } from "./renewal.js";
 import { type Callback, notify } from "./store/callbacks.js";
 import { openRepository, type StoreOptions } from "./store/options.js";
-import { isUnresolved, type Repository } from "./store/repository.js";
+import { ignoreUnresolved, isUnresolved, type Repository } from "./store/repository.js";
 import { type SessionData, Snapshot } from "./store/snapshot.js";
 import type { Stored } from "./store/stored.js";
 import { rejectUnknownOptions } from "./validation.js";
@@ -25,6 +26,11 @@ const lastSaved = new WeakMap<object, Stored>();
 /** A store for @fastify/session. It writes only the fields that a request has changed. */
 export class SojournStore {
   readonly #repository: Repository;
+  /**
+   * The ID in the request's cookie, if only an unreachable region can have its session. The plugin then generates
+   * another ID, and passes the store nothing that connects the two.
+   */
+  readonly #unresolvedId = new AsyncLocalStorage<string>();
 
   constructor({ client, user, absoluteTimeoutMs, ...rest }: SojournStoreOptions = {}) {
     rejectUnknownOptions(rest);
@@ -33,7 +39,10 @@ export class SojournStore {
   }
 
   get<Session>(id: string, callback: Callback<Session | null>): void {
-    notify(this.#get(id) as Promise<Session | null>, callback);
+    notify(this.#get(id) as Promise<Session | null>, (error, found) => {
+      if (isUnresolved(error)) this.#unresolvedId.run(id, () => callback(null, null));
+      else callback(error, found);
+    });
   }
 
   set(id: string, session: object, callback?: Callback): void {
@@ -53,16 +62,20 @@ export class SojournStore {
   }
 
   destroy(id: string, callback?: Callback): void {
+    const endings = [this.#repository.end(id, undefined, "logout"), this.#endUnresolved()];
     notify(
-      this.#repository.end(id, undefined, "logout").then(() => {}),
+      Promise.all(endings).then(() => {}),
       callback,
     );
   }
 
+  async #endUnresolved(): Promise<void> {
+    const id = this.#unresolvedId.getStore();
+    if (id !== undefined) await this.#repository.end(id, undefined, "logout");
+  }
+
   async #get(id: string): Promise<SessionData | null> {
-    const stored = await this.#repository
-      .load(id, { touch: true })
-      .catch((error: unknown) => (isUnresolved(error) ? undefined : ignoreEnded(error)));
+    const stored = await this.#repository.load(id, { touch: true }).catch(ignoreEnded);
     if (!stored) return null;
     const { [LOGIN_GENERATION_FIELD]: loginGeneration, ...data } = stored.snapshot.toData();
     if (loginGeneration !== undefined && loginGeneration !== generationOf(id, stored.snapshot)) return null;
@@ -72,6 +85,8 @@ export class SojournStore {
   async #set(id: string, data: SessionData): Promise<void> {
     const current = this.#snapshot(id, data);
     let loaded = baselineOf(id, data);
+    // A new session replaces the cookie, so no later logout could name the unresolved one.
+    if (!loaded) await this.#endUnresolved().catch(ignoreUnresolved);
     try {
       if (!loaded) return void lastSaved.set(data, await this.#repository.create(id, current));
     } catch (error) {

@@ -157,3 +157,19 @@ test("a request that spans the switch keeps its write, and cannot renew a sessio
   });
   assert.deepEqual([await writing.read(url), await renewing.read(url)], [{ user: "ada", late: 1 }, {}]);
 });
+
+test("before the switch, a renewal follows a session that has moved or ended in Sojourn", async (t) => {
+  const { client, old, before, after } = await startRollout(t);
+  for (const [interfere, survives] of [
+    [(browser) => browser.clone().visit(after, destroy), false],
+    [(browser) => browser.clone().visit(after, ({ session }) => void delete session.user), false],
+    [(browser, user) => client.endAllSessions(user, { keep: browser.sessionId }), true],
+  ]) {
+    const user = uniqueName();
+    const browser = await browserWith(old, { user });
+    const resume = await browser.pause(before);
+    await interfere(browser, user);
+    await resume((request) => call(request, "regenerate").then(() => void Object.assign(request.session, { user })));
+    assert.deepEqual(await browser.read(after), survives ? { user } : {});
+  }
+});

@@ -63,17 +63,21 @@ for (const [version, plugin] of Object.entries({ 11.1: earlier, 11.2: current })
   });
 }
 
-test("during a partition, an unknown cookie can log in, and a concurrent regenerate gains no login", async (t) => {
+test("during a partition, an unknown cookie can log in and out, and a regenerate gains no login", async (t) => {
   const site = { eu: await start(t, current, eu), us: await start(t, current, us) };
   const browser = await browserWith(site.eu, { cart: 1 });
   const copy = browser.clone();
+  const ended = [];
   await partitioned(async () => {
     await browser.visit(site.eu, logIn("ada"));
     await copy.visit(site.us, ({ session }) => session.regenerate());
     const stranger = new Browser();
     await stranger.visit(site.us, logIn("bob"));
+    const leaving = await browserWith(site.us, { user: "dora" });
+    ended.push(stranger.clone(), leaving.clone());
+    await leaving.visit(site.eu, ({ session }) => session.destroy());
     await stranger.visit(site.eu, logIn("carol"));
     assert.deepEqual(await read(stranger, site.eu), { user: "carol" });
   });
-  assert.deepEqual(await read(copy, site.us), {});
+  for (const each of [copy, ...ended]) assert.deepEqual(await read(each, site.us), {});
 });

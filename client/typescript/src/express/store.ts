@@ -3,7 +3,7 @@ import type { Request } from "express";
 import session from "express-session";
 import type { Session } from "../results.js";
 import { type Callback, notify } from "../store/callbacks.js";
-import type { Repository } from "../store/repository.js";
+import { ignoreUnresolved, type Repository } from "../store/repository.js";
 import { COOKIE_ATTRIBUTE, Snapshot } from "../store/snapshot.js";
 import type { Stored } from "../store/stored.js";
 import { CompanionCookies, CookieRecorder } from "./cookies.js";
@@ -11,7 +11,7 @@ import { watchForLogout } from "./logout-watch.js";
 import { OperationQueue } from "./queue.js";
 import type { Saver } from "./response-hold.js";
 import { TrackedSession } from "./tracked-session.js";
-import { ignoreUnresolved, Visitor } from "./visitor.js";
+import { Visitor } from "./visitor.js";
 
 export interface MiddlewareSettings {
   repository: Repository;
@@ -241,7 +241,7 @@ export class RequestStore extends session.Store implements Saver {
     let rotated: Session | undefined;
     try {
       // A renewal needs a new cookie.
-      principal = request.session && !this.#head ? tracked.renewableUser() : undefined;
+      principal = request.session && !this.#head ? await tracked.renewableUser() : undefined;
       if (principal === undefined) await tracked.end("logout").catch(ignoreUnresolved);
       else rotated = await tracked.rotate(this.#secret, principal);
       await this.#visitor.startOver();

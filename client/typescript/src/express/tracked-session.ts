@@ -2,7 +2,7 @@ import type { CipherKey } from "node:crypto";
 import { SessionEndedError, UsageError } from "../errors.js";
 import { ignoreEnded, supportsRenewal } from "../renewal.js";
 import type { Session } from "../results.js";
-import type { Repository } from "../store/repository.js";
+import { isUnresolved, type Repository } from "../store/repository.js";
 import type { Snapshot } from "../store/snapshot.js";
 import { type Stored, toLogin, toStored } from "../store/stored.js";
 import { rotate, saveFirst } from "./regeneration.js";
@@ -69,15 +69,16 @@ export class TrackedSession {
   }
 
   /** Returns the stored user if `regenerate` must renew their session instead of ending it. */
-  renewableUser(): string | undefined {
-    if (this.isRetired || !this.stored) return undefined;
-    if (!(this.stored.session ? supportsRenewal(this.stored.session) : this.repository.hasSwitched)) return undefined;
-    return this.stored.snapshot.principal(this.repository.settings.user);
+  async renewableUser(): Promise<string | undefined> {
+    const principal = this.stored?.snapshot.principal(this.repository.settings.user);
+    if (this.isRetired || principal === undefined) return undefined;
+    const isRenewable = this.stored?.session ? supportsRenewal(this.stored.session) : await this.#leavesPreviousStore();
+    return isRenewable ? principal : undefined;
   }
 
   async rotate(secret: CipherKey, principal: string): Promise<Session | undefined> {
     if (!this.stored?.session) {
-      // The switch has happened during this request, so the session must be adopted first.
+      // The session was loaded from the previous store, and may still have to be adopted.
       const adopted = await this.repository.load(this.id, { userAgent: this.userAgent }).catch(ignoreEnded);
       if (adopted?.session?.login?.principal !== principal) return undefined;
     }
@@ -90,6 +91,17 @@ export class TrackedSession {
     if (!(error instanceof SessionEndedError)) throw error;
     this.hasEnded = true;
     return undefined;
+  }
+
+  /** Even before the switch, a global logout's `keep` or an instance with a faster clock can move or end a session. */
+  async #leavesPreviousStore(): Promise<boolean> {
+    try {
+      return this.repository.hasSwitched || (await this.repository.load(this.id)).session !== undefined;
+    } catch (error) {
+      if (isUnresolved(error)) return false;
+      ignoreEnded(error);
+      return true;
+    }
   }
 
   async #saveFirst(current: Snapshot): Promise<Stored | undefined> {

@@ -1,6 +1,6 @@
 import type { Cookie } from "express-session";
 import { ignoreEnded, wasJustRenewed } from "../renewal.js";
-import { isUnresolved, type Repository } from "../store/repository.js";
+import { ignoreUnresolved, isUnresolved, type Repository } from "../store/repository.js";
 import type { Stored } from "../store/stored.js";
 import type { CompanionCookies } from "./cookies.js";
 import type { TrackedSession } from "./tracked-session.js";
@@ -90,8 +90,4 @@ export class Visitor {
     }
     return values;
   }
-}
-
-export function ignoreUnresolved(error: unknown): void {
-  if (!isUnresolved(error)) throw error;
 }

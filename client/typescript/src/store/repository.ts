@@ -19,6 +19,10 @@ export function isUnresolved(error: unknown): boolean {
   return error instanceof SojournError && error.reason === "SESSION_INCOMPLETE";
 }
 
+export function ignoreUnresolved(error: unknown): void {
+  if (!isUnresolved(error)) throw error;
+}
+
 function isMalformedId(error: unknown): boolean {
   return error instanceof InvalidRequestError && /^(adopted_)?session_id$/.test(error.metadata.field ?? "");
 }

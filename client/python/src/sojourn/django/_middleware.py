@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from http import HTTPStatus
 from http.cookies import Morsel
 from typing import Any
 
@@ -50,6 +51,9 @@ class SessionMiddleware(middleware.SessionMiddleware):
         session = getattr(request, "session", None)
         if not isinstance(session, SessionStore):
             return super().process_response(request, response)
+        if response.status_code < HTTPStatus.INTERNAL_SERVER_ERROR:
+            # Django does not save a session that has neither fields nor a key.
+            session._end_unreachable_if_cleared()
         browser = session._browser
         browser.is_receiving_cookie = True
         try:

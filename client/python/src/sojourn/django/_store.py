@@ -128,9 +128,7 @@ class SessionStore(SessionBase):
         if self.session_key in self._ended_keys:
             raise UpdateError
         fields = self._loaded_fields()
-        if self._was_cleared:
-            # Some sites log out with `clear`.
-            self._end_unreachable(LOGOUT)
+        self._end_unreachable_if_cleared()
         if self._stored is None:
             self.create()
             return
@@ -242,6 +240,11 @@ class SessionStore(SessionBase):
         except SojournError as error:
             _logger.warning("cannot end the unreachable session that a login replaces: %s", error)
             self._browser.unreachable_key = None
+
+    def _end_unreachable_if_cleared(self) -> None:
+        """Some sites log out with `clear`."""
+        if self._was_cleared:
+            self._end_unreachable(LOGOUT)
 
     def _end_unreachable(self, reason: str) -> None:
         self._end(self._browser.unreachable_key, None, reason)
