@@ -33,7 +33,7 @@ if "SOJOURN_URL" in os.environ:
     options |= {"SESSION_ENGINE": "sojourn.django", "MIDDLEWARE": ["sojourn.django.SessionMiddleware"]}
 applications = ["django.contrib.sessions"]
 settings.configure(DEBUG=True, SECRET_KEY="example", ROOT_URLCONF=__name__, INSTALLED_APPS=applications, **options)
-copies = {}
+copies: dict[str, Any] = {}
 
 
 def login(request, user):

@@ -89,7 +89,7 @@ mod tests {
 
     use super::*;
     use crate::command::{Changes, Command, Update};
-    use crate::feed::event::{WriteEventKind, derive_event};
+    use crate::feed::{WriteEventKind, derive_event};
     use crate::session::{Value, ValueKind};
     use crate::step::testing::{dot, round_trip_fragment, run_step};
 
