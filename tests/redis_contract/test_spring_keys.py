@@ -2,6 +2,7 @@
 
 import time
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -66,6 +67,10 @@ def test_abandoned_expirations_make_room(cluster):
         for key, count in (("spring:session:sessions:expirations", 2), ("other:expirations", 129)):
             client("ZADD", key, now_ms - 600_000, "recent", *(it for n in range(127) for it in (now_ms - 7_200_000, n)))
             assert client.pipeline([["ZADD", key, now_ms, "new"], ["ZCARD", key]]) == [1, count]
+        assert b"abandoned_expirations:127\r\n" in client("INFO", "stats")
+        in_seconds = "other:sessions:expirations"
+        client.pipeline([["ZADD", in_seconds, now_ms // 1_000, member] for member in range(130)])
+        assert client("ZCARD", in_seconds) == 130
 
 
 @two_regions
@@ -88,10 +93,11 @@ def test_cleanup_task_recovers_a_missed_expiry_event(cluster):
 def test_no_expiry_event_for_a_session_that_an_unreachable_region_may_be_using(cluster):
     with cluster.nodes[0].connect() as client, cluster.nodes[0].connect() as listener, cluster.wan.partitioned():
         listener("SUBSCRIBE", "__keyevent@0__:expired")
-        wait_until("the partition is detected", lambda: is_cut_off(cluster.nodes[0]))
-        for key in (new_key("expires:"), "unrelated"):
-            client("SET", key, "", "PX", 1)
-        assert listener.read()[2] == b"unrelated"
+        for wait in (lambda: True, lambda: is_cut_off(cluster.nodes[0])):
+            wait_until("the partition has begun, or is detected", wait)
+            for key in (new_key("expires:"), "unrelated"):
+                client("SET", key, "", "PX", 1)
+            assert listener.read()[2] == b"unrelated"
     cluster.settle()
 
 
@@ -104,3 +110,19 @@ def test_logout_works_at_the_quota(binaries, tmp_path):
             assert client("HMSET", key, TIMEOUT, 1_800) == "OK"
             assert client("HMSET", new_key(), TIMEOUT, 0).text.startswith("OOM")
             assert client.pipeline([["HMSET", key, TIMEOUT, 0], ["HGET", key, TIMEOUT]]) == ["OK", b"0"]
+
+
+def test_logout_frees_its_place_and_outlasts_a_lowered_limit_and_its_owner(binaries, stack, tmp_path):
+    cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=3)).start()
+    near, _, failing = cluster.nodes
+    clients = {new_key(): stack.enter_context(near.connect()) for _ in range(20)}
+    for key, client in clients.items():
+        client("HMSET", key, TIMEOUT, 1_800, "cart", "x" * 3_000, *LOGIN)
+    limits = ["--session-bytes-max", "2000", "--sessions-max", "20", "--refuse"]
+    cluster.cli("policy", "set", "redis", *limits, "--consistency", "all")
+    with failing.frozen(), ThreadPoolExecutor(len(clients)) as pool:
+        assert set(pool.map(lambda key: clients[key]("HMSET", key, TIMEOUT, 0), clients)) == {"OK"}
+    cluster.settle()
+    for key, client in clients.items():
+        assert client.pipeline([["EXPIRE", key, 300], ["HGET", key, TIMEOUT]]) == [1, b"0"]
+    assert client("HMSET", new_key(), TIMEOUT, 1_800, *LOGIN) == "OK"

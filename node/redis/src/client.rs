@@ -48,6 +48,8 @@ pub(super) struct SharedServerState {
     pub(super) rules_hash: u64,
     pub(super) created_key_counts_by_prefix: Mutex<KeyPrefixCounter>,
     pub(super) write_after_logout_reporter: WriteAfterLogoutReporter,
+    /// The number of outdated entries that this node has dropped from Spring's expiration indexes.
+    pub(super) abandoned_expirations: Mutex<usize>,
     /// The namespace of each database, indexed by database number.
     pub(super) namespace_by_database: Vec<String>,
     pub(super) pubsub_broker: Arc<PubSubBroker>,
@@ -225,6 +227,9 @@ impl ClientContext {
                 shared.key_service.counters(),
                 shared.env.clock.monotonic(),
             );
+        }
+        if effects.abandoned_expirations > 0 {
+            *shared.abandoned_expirations.lock() += effects.abandoned_expirations;
         }
         for name in effects.deleted_keys {
             shared.key_event_notifier.emit_del_event(self.namespace(), self.selected_database, &name);

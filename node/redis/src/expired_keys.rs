@@ -15,6 +15,7 @@ use crate::keyspace::{MemberScope, Transaction, is_expiry_trigger};
 const EXPIRY_CHECK_RETRY_DELAY_MS: u64 = 1_000;
 /// The time that a reconnected node needs to learn what it has missed, and the lag at which it counts as current.
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl KeyEventNotifier {
     /// Emits an `expired` notification for each key in the expiry queue whose expiry time has passed. Reads
@@ -39,10 +40,12 @@ impl KeyEventNotifier {
         };
         let now_ms = clock.wall_ms();
         let candidates = self.pop_expired_keys(now_ms);
+        let must_hold_triggers = candidates.iter().any(|(_, name)| is_expiry_trigger(name))
+            && (is_catching_up() || !service.probe_all_regions(PROBE_TIMEOUT).await);
         for (database, name) in candidates {
             // Spring responds to this event by deleting the session or its index entries in all regions, although it
             // may be in use in another. Its cleanup task asks again for an event that is dropped here.
-            if is_expiry_trigger(&name) && is_catching_up() {
+            if must_hold_triggers && is_expiry_trigger(&name) {
                 if !is_partitioned {
                     self.track_expiry(database, name, now_ms + EXPIRY_CHECK_RETRY_DELAY_MS);
                 }

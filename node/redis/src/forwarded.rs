@@ -120,8 +120,10 @@ impl SharedServerState {
         let version = if forwarded.is_resp3 { ProtocolVersion::Resp3 } else { ProtocolVersion::Resp2 };
         let mut output = Vec::new();
         let key = batch.derive_key_and_prefetch(&name);
-        let is_discarded =
-            |planner: &WritePlanner<'_>| !planner.commit_effects.rules_that_discarded_writes.is_empty();
+        let is_discarded = |planner: &WritePlanner<'_>| {
+            let effects = &planner.commit_effects;
+            !effects.rules_that_discarded_writes.is_empty() || effects.abandoned_expirations > 0
+        };
         let effect = batch.attempt_forwarded_command(
             key,
             key_command.access_for(command, &args),
@@ -133,7 +135,7 @@ impl SharedServerState {
                 write.filter(|_| !is_discarded(&planner))
             },
         )?;
-        // The client's node counts and logs a write that a logout rule discards.
+        // The client's node counts and logs whatever a rule discards.
         (!is_discarded(&planner) && !planner.needs_shards).then(|| pb::RedisReply {
             effect: effect.into(),
             output: output.into(),

@@ -98,6 +98,7 @@ impl RedisServer {
             key_rules: KeyPrefixRules::new(&config.prefixes),
             rules_hash: forwarded::hash_rules(config),
             created_key_counts_by_prefix: parking_lot::Mutex::default(),
+            abandoned_expirations: 0.into(),
             write_after_logout_reporter: WriteAfterLogoutReporter::default(),
             namespace_by_database: (0..DATABASE_COUNT).map(namespace).collect(),
             key_event_notifier: KeyEventNotifier::new(pubsub_broker.clone()),

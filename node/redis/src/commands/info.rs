@@ -111,6 +111,7 @@ impl ClientContext {
                 );
                 fields.add_field("rejected_connections", connections.rejected);
                 fields.add_field("evicted_keys", 0);
+                fields.add_field("abandoned_expirations", *shared.abandoned_expirations.lock());
                 fields.add_field(
                     "total_error_replies",
                     counters.command_stats().map(|count| count.error_count).sum::<u64>(),

@@ -5,7 +5,7 @@
 use super::arguments::{ExpiryFormat, escape_for_error_message, parse_integer, uppercase_keyword};
 use super::{Args, Command, KeyCommandResult};
 use crate::error::{CommandResult, fail_with_reply};
-use crate::keyspace::{KeyContent, Transaction};
+use crate::keyspace::{KeyContent, Transaction, is_logout_field};
 use crate::protocol::Reply;
 
 pub(super) fn del<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
@@ -61,7 +61,13 @@ fn run_expire_command<'t>(
     Ok(true.into())
 }
 
-/// Returns whether a single-key command asks to delete its key, directly or through a time in the past.
+#[inline]
+pub(super) fn is_spring_logout(command: Command, parts: &[impl AsRef<[u8]>]) -> bool {
+    let ("hset" | "hmset", [_, name, pairs @ ..]) = (command.name, parts) else { return false };
+    pairs.chunks_exact(2).any(|pair| is_logout_field(name.as_ref(), pair[0].as_ref(), pair[1].as_ref()))
+}
+
+/// Returns whether a single-key command asks to delete its key: directly, through a time in the past, or as Spring does.
 pub(crate) fn requests_delete(
     command: Command,
     parts: &[impl AsRef<[u8]>],
@@ -76,7 +82,7 @@ pub(crate) fn requests_delete(
         "pexpireat" => (2, now_ms()),
         "getex" if has_option("exat") => (3, now_ms() / 1_000),
         "getex" if has_option("pxat") => (3, now_ms()),
-        _ => return false,
+        _ => return is_spring_logout(command, parts),
     };
     parts
         .get(position)

@@ -305,6 +305,16 @@ impl KeyCommand {
         if self.is_logout { Method::logout(name, role) } else { Method::new(name, role) }
     }
 
+    /// Like [`Self::method`], but also recognizes a logout by its arguments.
+    #[inline]
+    pub(crate) fn method_for(&self, command: Command, args: Args<'_>) -> Method {
+        if keys::is_spring_logout(command, args) {
+            Method::logout(command.name_for_audit_log(), Role::App)
+        } else {
+            self.method(command)
+        }
+    }
+
     /// Returns the access for a single-key command. One that keeps or compares the deadline must not miss a lazy refresh.
     #[inline]
     pub(crate) fn access_for(&self, command: Command, args: Args<'_>) -> RedisKeyAccessMode {

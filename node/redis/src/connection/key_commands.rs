@@ -185,7 +185,9 @@ impl Connection {
             );
         }
         let span = client.server_state.key_service.start_span(command.name_for_audit_log(), "");
-        match span.in_scope(|| client.acquire_permit_for(key_command.method(command), client.namespace())) {
+        match span
+            .in_scope(|| client.acquire_permit_for(key_command.method_for(command, args), client.namespace()))
+        {
             Ok(permit) => WaitingCommand::enqueue(
                 client,
                 &mut self.pipeline,
@@ -215,7 +217,7 @@ fn start_single_key_command(
     let reply_start = pipeline.staged_replies.len();
     let span = client.server_state.key_service.start_span(command.name_for_audit_log(), "");
     let entered = span.enter();
-    match client.acquire_permit_for(key_command.method(command), client.namespace()) {
+    match client.acquire_permit_for(key_command.method_for(command, args), client.namespace()) {
         Ok(permit) if try_lazy_refresh(client, pipeline, version, (batch, &permit), key, request) => {}
         Ok(permit) => {
             let mut planner = client.new_write_planner();

@@ -240,7 +240,8 @@ impl<'r> KeyInTransaction<'r> {
     pub(crate) fn set_hash_fields(&mut self, pairs: BTreeMap<&[u8], &[u8]>) -> CommandResult<usize> {
         let limits = self.request_context.limits;
         let fields = self.as_hash()?;
-        let mut bytes = self.content.as_ref().map_or(0, KeyContent::size_bytes);
+        let old_bytes = self.content.as_ref().map_or(0, KeyContent::size_bytes);
+        let mut bytes = old_bytes;
         let mut added = 0;
         for (field, value) in &pairs {
             check_size_limit("a hash field value", value.len(), limits.value_bytes_max, "bytes")?;
@@ -249,7 +250,12 @@ impl<'r> KeyInTransaction<'r> {
                 - old.map_or(0, |old| old.len());
             added += usize::from(old.is_none());
         }
-        check_size_limit("a hash", bytes, limits.content_bytes_max, "bytes")?;
+        // The limit may have been lowered, which must not stop a logout.
+        if bytes > old_bytes
+            || !pairs.iter().any(|(field, value)| spring::is_logout_field(self.name, field, value))
+        {
+            check_size_limit("a hash", bytes, limits.content_bytes_max, "bytes")?;
+        }
         // Only new fields are checked against the limit, so existing fields can still be updated in a hash
         // that exceeds it.
         if added > 0 {

@@ -21,6 +21,10 @@ pub(super) fn find_late_login(
     content: &KeyContent<'_>,
     written_user: Option<&str>,
 ) -> Option<AuthState> {
+    // Its content still names the user who has logged out.
+    if key.stored_state.is_logged_out_spring_session {
+        return None;
+    }
     let recorded_user = key.stored_state.principal;
     let user = match written_user {
         Some(user) if !user.is_empty() && user != recorded_user => {

@@ -36,7 +36,7 @@ pub(super) use key::KeyInTransaction;
 pub(super) use plan::{AFTER_DELETE_RULES_BY_STORED_CODE, CommitEffects, WritePlanner};
 pub(super) use read_history::RecentlyReadKeys;
 pub(super) use shards::{MemberScope, ScoreRange, ShardId, Shards};
-pub(super) use spring::{is_expiration_set, is_expiry_trigger};
+pub(super) use spring::{is_expiration_set, is_expiry_trigger, is_logout_field};
 
 use self::shards::needs_placement;
 use super::error::{CommandResult, fail_with_reply};

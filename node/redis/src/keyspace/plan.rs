@@ -53,6 +53,8 @@ pub(crate) struct CommitEffects {
     /// One item for each discarded write, to report in the metrics and the log. The item is the
     /// `after_delete` setting that forbade writing the key after its deletion or its user's logout.
     pub(crate) rules_that_discarded_writes: Vec<WriteAfterDeleteRule>,
+    /// The number of outdated entries that were dropped from Spring's expiration index.
+    pub(crate) abandoned_expirations: usize,
     pub(crate) deleted_keys: Vec<Bytes>,
     /// The names of the keys whose TTL was set, with their expiry times in milliseconds since the Unix epoch.
     pub(crate) expiring_keys: Vec<(Bytes, u64)>,

@@ -128,7 +128,10 @@ impl SessionRequestService {
                 let view = SessionView::open(state, &self.coordinator.decode_limits)?;
                 let namespace = view.namespace();
                 *counts.entry(namespace.to_owned()).or_default() += 1;
-                if is_live && view.into_auth_state()?.is_none_or(|login| login.principal.is_empty()) {
+                if is_live
+                    && view.clone().into_auth_state()?.is_none_or(|login| login.principal.is_empty())
+                    && !super::keys::shards::is_shard(view)?
+                {
                     *totals.without_user_by_namespace.entry(namespace.to_owned()).or_default() += 1;
                 }
             }

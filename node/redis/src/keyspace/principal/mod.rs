@@ -19,7 +19,10 @@ mod tests;
 
 use serde_json::Value;
 
-use super::json::may_be_json;
+use super::json::{may_be_json, parse_leniently};
+
+/// Covers the paths of all built-in rules. Each level can parse the value twice more.
+const LENIENT_JSON_LEVELS: usize = 6;
 
 /// The field that contains the user name if a session stores the user as an object, such as Spring Security's
 /// `User`.
@@ -66,7 +69,7 @@ pub(super) fn extract_principal_from_value(bytes: &[u8], paths: &[impl AsRef<[St
         _ if gob::starts_with_type_definition(bytes) => gob::extract_principal(bytes, path),
         _ if !may_be_json(bytes) => None,
         _ => {
-            let document = serde_json::from_slice(bytes).ok()?;
+            let document = parse_leniently(bytes, LENIENT_JSON_LEVELS)?;
             let mut names =
                 paths.iter().filter_map(|path| extract_principal_from_json(&document, path.as_ref()));
             Some(names.find(|name| !name.is_empty()).unwrap_or_default())

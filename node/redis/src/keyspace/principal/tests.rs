@@ -141,3 +141,13 @@ proptest! {
         prop_assert!(extract_user(place, &value).is_none_or(|name| name.len() <= value.len()));
     }
 }
+
+#[test]
+fn user_input_elsewhere_in_json_does_not_hide_the_user() {
+    let nested = format!(r#""q":{}{}"#, "[".repeat(500), "]".repeat(500));
+    for input in [r#""q":"hi\ud83d""#, r#""\ud83d":1"#, &nested] {
+        let session = format!(r#"{{{input},"user":{{{input},"id":7}}}}"#);
+        let user = extract_principal_from_value(session.as_bytes(), &[["user", "id"].map(String::from)]);
+        assert_eq!(user.as_deref(), Some("7"), "{input}");
+    }
+}

@@ -39,6 +39,7 @@ pub(crate) struct Placement {
     written: BTreeMap<ShardId, Option<Branch>>,
     /// The loaded shards of content that is gone. The daily scan finds the others.
     dropped: Vec<ShardId>,
+    abandoned_expirations: usize,
 }
 
 /// Returns whether a key's changes involve scores or shards.
@@ -68,7 +69,8 @@ impl Shards {
     ) -> CommandResult<Placement> {
         let root = ShardId::Root(index);
         self.add_snapshot(root, key.stored_state.encoded_record_if_live)?;
-        let mut placement = Placement { index, written: BTreeMap::new(), dropped: Vec::new() };
+        let mut placement =
+            Placement { index, written: BTreeMap::new(), dropped: Vec::new(), abandoned_expirations: 0 };
         let members: Vec<&Bytes> =
             if self.loaded[&root].kind.is_some_and(|kind| key.keeps_stored_members(kind)) {
                 key.pending_changes.changed_fields_or_members.iter().collect()
@@ -128,9 +130,11 @@ impl Shards {
                     MEMBERS_BEFORE_BRANCHING
                 };
                 if shard.entries.len() >= MEMBERS_BEFORE_BRANCHING
-                    && let Some(cutoff) = spring::abandoned_expirations_cutoff(key)
+                    && let Some(abandoned) = spring::abandoned_expirations(key)
                 {
-                    Arc::make_mut(&mut shard.entries).retain(|entry| entry.score() >= cutoff);
+                    placement.abandoned_expirations += Arc::make_mut(&mut shard.entries)
+                        .extract_if(.., |entry| abandoned.contains(&entry.score()))
+                        .count();
                 }
                 // Without sharding, the command has checked the limits of a single record.
                 if shard.entries.len() < capacity || level == 0 && !key.can_be_sharded(kind) {
@@ -157,6 +161,7 @@ impl Shards {
         key: &mut KeyInTransaction<'_>,
         planner: &mut WritePlanner<'_>,
     ) -> Result<Vec<(usize, RedisKeyWrite)>, Failure> {
+        planner.commit_effects.abandoned_expirations += placement.abandoned_expirations;
         let context = key.request_context;
         let exists = key.exists();
         let Some(mut root_write) = planner.plan_key_write(key) else { return Ok(Vec::new()) };

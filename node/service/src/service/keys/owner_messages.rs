@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::{RedisKeyAction, RedisKeyWrite};
 use sojourn_model::session::{Key, Partition, ReplicaId};
 
@@ -57,13 +58,18 @@ pub(super) enum PartitionOwnerOperation {
 impl PartitionOwnerOperation {
     pub(super) fn priority(&self) -> RequestPriority {
         match self {
-            Self::Commit(commit) if commit.writes.iter().any(|(_, write)| is_delete(write)) => {
+            Self::Commit(commit) if commit.writes.iter().any(|(_, write)| ends_key(write)) => {
                 RequestPriority::Logout
             }
             Self::Read { priority, .. } => *priority,
             _ => RequestPriority::Normal,
         }
     }
+}
+
+/// Returns whether `write` is a delete, or a logout that keeps the content readable.
+pub(super) fn ends_key(write: &RedisKeyWrite) -> bool {
+    super::write::metrics_label_for_write(write) == RequestMethod::Revoke
 }
 
 pub(super) fn is_delete(write: &RedisKeyWrite) -> bool {
@@ -87,7 +93,7 @@ pub(super) struct CommitRequest {
 
 impl CommitRequest {
     pub(super) fn only_deletes(&self) -> bool {
-        !self.writes.is_empty() && self.writes.iter().all(|(_, write)| is_delete(write))
+        !self.writes.is_empty() && self.writes.iter().all(|(_, write)| ends_key(write))
     }
 }
 

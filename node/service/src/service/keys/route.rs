@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::{join_all, ready};
+use futures::stream::{FuturesUnordered, StreamExt};
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::session::{Key, Partition, ReplicaId};
-use sojourn_replication::PartitionOwner;
+use sojourn_replication::{PartitionOwner, RemoteSessionLookupClient};
 
 use super::owner_messages::{PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse};
 use super::{RedisKeyService, wire};
@@ -211,6 +213,32 @@ impl RedisKeyService {
     pub(super) fn is_in_this_region(&self, replica: ReplicaId) -> bool {
         let router = &self.coordinator.router;
         router.membership().nodes.get(&replica).is_some_and(|node| node.region == router.local_region())
+    }
+
+    /// Unstable. Returns whether some node of every other region responds within `timeout`. A link takes longer to notice
+    /// a network partition.
+    #[doc(hidden)]
+    pub async fn probe_all_regions(&self, timeout: Duration) -> bool {
+        let membership = self.coordinator.router.membership();
+        // Every node stores this key.
+        let keys = &[self.data_format_v6_marker_key];
+        let mut probes = BTreeMap::<_, FuturesUnordered<_>>::new();
+        for (replica, node) in &membership.nodes {
+            if node.region != self.coordinator.router.local_region() {
+                probes.entry(&node.region).or_default().push(RemoteSessionLookupClient::fetch_states(
+                    &*self.replication,
+                    *replica,
+                    keys,
+                ));
+            }
+        }
+        let mut regions = Vec::new();
+        for probes in probes.into_values() {
+            regions.push(probes.any(|response| ready(response.is_some())));
+        }
+        tokio::time::timeout(timeout, join_all(regions))
+            .await
+            .is_ok_and(|responded| !responded.contains(&false))
     }
 
     /// Unstable. Returns whether this node has a link to some node of every other region.

@@ -31,6 +31,10 @@ pub(crate) fn needs_format_10(body: &LiveSessionBody) -> bool {
     [SCORED_MEMBERS_SET, BRANCHES_SET, ROOT_LINK_SET].into_iter().any(|name| body.sets.contains_key(name))
 }
 
+pub(crate) fn is_shard(record: SessionView<'_>) -> Result<bool, DecodeError> {
+    Ok(!read_set(record, ROOT_LINK_SET)?.is_empty())
+}
+
 impl RedisKeyService {
     /// Returns whether `record` is a shard that no replica of its key refers to. If one is unreachable, it is not.
     pub(super) async fn is_orphaned_shard(

@@ -19,7 +19,8 @@ use crate::service::keys::CONCURRENT_KEYS_MAX;
 use crate::service::keys::moved_logins::{self, MovedLogins};
 use crate::service::keys::owner::owner_changed_mid_write_error;
 use crate::service::keys::owner_messages::{
-    CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse, is_delete,
+    CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse, ends_key,
+    is_delete,
 };
 use crate::service::keys::record::record_version;
 
@@ -201,7 +202,7 @@ impl Transaction<'_> {
 
     fn is_in_effect(&self, write: &RedisKeyWrite, record: &Bytes) -> Result<bool, Failure> {
         let view = SessionView::open(record, &self.service.coordinator.decode_limits)?;
-        if is_delete(write) {
+        if ends_key(write) {
             return Ok(
                 view.has_ended() || view.redis_key_generation().was_deleted_since(write.observed_generation)
             );
