@@ -93,11 +93,11 @@ def test_cleanup_task_recovers_a_missed_expiry_event(cluster):
 def test_no_expiry_event_for_a_session_that_an_unreachable_region_may_be_using(cluster):
     with cluster.nodes[0].connect() as client, cluster.nodes[0].connect() as listener, cluster.wan.partitioned():
         listener("SUBSCRIBE", "__keyevent@0__:expired")
-        for wait in (lambda: True, lambda: is_cut_off(cluster.nodes[0])):
-            wait_until("the partition has begun, or is detected", wait)
-            for key in (new_key("expires:"), "unrelated"):
+        for stage, is_reached in ((b"begun", lambda: True), (b"detected", lambda: is_cut_off(cluster.nodes[0]))):
+            wait_until(f"the partition is {stage.decode()}", is_reached)
+            for key in (new_key("expires:"), b"unrelated " + stage):
                 client("SET", key, "", "PX", 1)
-            assert listener.read()[2] == b"unrelated"
+            assert listener.read()[2] == b"unrelated " + stage
     cluster.settle()
 
 
