@@ -20,7 +20,7 @@ impl RedisKeyService {
     /// Leaves late logins unrecorded until the upgrade is complete, because an older owner would take them for new ones.
     pub(super) fn postpone_late_logins(&self, writes: &mut [(usize, RedisKeyWrite)]) {
         for (_, write) in writes {
-            if late_login(write).is_some() && !self.coordinator.engine.format_switch().is_supported() {
+            if late_login(write).is_some() && !self.coordinator.format_10.is_supported() {
                 write.changes.set_auth = None;
             }
         }
