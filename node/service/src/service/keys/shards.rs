@@ -28,7 +28,11 @@ pub(super) type CheckedLinks = BTreeMap<Bytes, bool>;
 
 /// Returns whether an older node would misread a Redis key's record.
 pub(crate) fn needs_format_10(body: &LiveSessionBody) -> bool {
-    [SCORED_MEMBERS_SET, BRANCHES_SET, ROOT_LINK_SET].into_iter().any(|name| body.sets.contains_key(name))
+    body.sets.keys().any(|name| is_format_10_set(name))
+}
+
+pub(super) fn is_format_10_set(name: &str) -> bool {
+    matches!(name, SCORED_MEMBERS_SET | BRANCHES_SET | ROOT_LINK_SET)
 }
 
 pub(crate) fn is_shard(record: SessionView<'_>) -> Result<bool, DecodeError> {

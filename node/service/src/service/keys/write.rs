@@ -13,7 +13,7 @@ use sojourn_replication::{Consistency, PartitionOwnershipView, RegionAck};
 use sojourn_storage::engine::{Durability, EngineError, ExecuteOptions, LoggedWrite, NamespaceUsage};
 
 use super::accounting::UnfinishedRequests;
-use super::shards::{BRANCHES_SET, SCORED_MEMBERS_SET};
+use super::shards::is_format_10_set;
 use super::{CONCURRENT_KEYS_MAX, RedisKeyService};
 use crate::access::Role;
 use crate::audit::AuditEntry;
@@ -164,11 +164,7 @@ impl RedisKeyService {
             ..ExecuteOptions::default()
         };
         if let Command::WriteRedisKey(write) = command
-            && write
-                .changes
-                .change_sets
-                .iter()
-                .any(|set| matches!(&*set.name, SCORED_MEMBERS_SET | BRANCHES_SET))
+            && write.changes.change_sets.iter().any(|set| is_format_10_set(&set.name))
         {
             // The handler has checked that all nodes support the format. From now on, no older one may join.
             self.coordinator.select_format_10();
