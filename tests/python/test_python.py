@@ -10,7 +10,7 @@ from tests.support import tools
 from tests.support.cluster import Cluster
 from tests.support.processes import run
 
-# These need a cluster or an environment of their own.
+# These need a separate cluster or environment.
 SEPARATE = ("test_tls.py", "test_django_upgrade.py")
 TESTS = sorted(file.name for file in PACKAGE.glob("tests/test_*.py") if file.name not in SEPARATE)
 

@@ -103,7 +103,7 @@ def test_members_merge_after_a_partition(cluster, before, during):
         for client in (near, far):
             for score, members in expected.items():
                 assert client.text("ZRANGEBYSCORE", key, score, score) == sorted(members)
-        # Each region has stored these members in a shard of its own.
+        # Each region has stored these members in a separate shard.
         for member in both[-10:]:
             assert near.pipeline([["ZREM", key, member], ["ZSCORE", key, member]]) == [1, None]
 

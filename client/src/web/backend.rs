@@ -30,7 +30,7 @@ pub(super) enum SessionLookupResult {
 /// which selects one reason when a request has several invalid cookies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum InvalidSessionReason {
-    /// The session is unknown or has expired, as far as the reachable regions can tell.
+    /// The session is unknown or has expired in all reachable regions.
     NotFound,
     /// The session was revoked, or its ID was rotated, before the request was sent.
     EndedBeforeRequest,

@@ -31,7 +31,7 @@ export function saveBeforeHeaders(response: ServerResponse, saver: Saver, onErro
     for (const method of METHODS) methods[method] = (...args) => hold.intercept({ method, args });
     return;
   }
-  // WebSocket servers pass a stub in place of a response, which cannot be held.
+  // WebSocket servers pass a stub instead of a response, which cannot be held.
   const { writeHead } = response;
   methods.writeHead = (...args) => {
     saver.beginResponse();

@@ -57,7 +57,7 @@ class Records:
         self.serializer: type[Any] = store.serializer
 
     def read(self, key: str) -> tuple[Record, Fields]:
-        """Raises `NotYetError` if only an unreachable region can tell whether the session is alive."""
+        """Raises `NotYetError` if only an unreachable region can determine whether the session is alive."""
         if not _keys.is_well_formed(key):
             raise SessionGoneError("the session key is malformed")
         try:

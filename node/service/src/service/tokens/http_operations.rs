@@ -19,7 +19,7 @@ use crate::service::{RequestPermit, SessionRequestService};
 const GATEWAY_CHECK: Method = Method::new("GatewayCheck", Role::App);
 const BACKCHANNEL_LOGOUT: Method = Method::logout("BackchannelLogout", Role::App);
 
-/// How long a gateway check waits for the writes of a causal token. The Express and Django stores wait as long.
+/// How long a gateway check waits for the writes of a causal token. The Django engine waits as long.
 const CAUSAL_WAIT: Duration = Duration::from_millis(500);
 /// The deadline of a gateway check's read without a causal token.
 const GATEWAY_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
