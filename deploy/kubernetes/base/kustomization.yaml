@@ -1,4 +1,4 @@
-# Manifests shared by all regions. See docs/deploy/kubernetes.md for what to customize.
+# Manifests shared by all regions. See docs/deploy/kustomize.md for what to customize.
 # This is a Kustomize component because the value that replaces REGION comes from the overlay that includes it.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
