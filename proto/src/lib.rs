@@ -29,6 +29,19 @@ pub mod cluster {
     /// Version 1.
     pub mod v1 {
         tonic::include_proto!("sojourn.cluster.v1");
+
+        /// Unstable. The number of records up to which a node counts its live sessions exactly.
+        #[doc(hidden)]
+        pub const EXACT_COUNT_RECORDS_MAX: u64 = 4_096;
+
+        impl GetStatusResponse {
+            /// Unstable. Returns whether `live_sessions` is absent, or may have been extrapolated from a sample.
+            #[doc(hidden)]
+            #[must_use]
+            pub fn is_session_count_estimated(&self) -> bool {
+                self.live_sessions.is_none() || self.sessions > EXACT_COUNT_RECORDS_MAX
+            }
+        }
     }
 }
 

@@ -52,6 +52,7 @@ pub(super) struct NodeStatusView {
     /// The number of sessions that are currently valid, or `None` if the node cannot count them at the
     /// moment.
     live_sessions: Option<u64>,
+    live_sessions_estimated: bool,
     /// The size of the records in memory, in bytes.
     resident_bytes: u64,
     cache_bytes_max: u64,
@@ -202,6 +203,7 @@ impl From<GetStatusResponse> for NodeStatusView {
             round_trip_us: peer.round_trip_us,
         };
         Self {
+            live_sessions_estimated: status.is_session_count_estimated(),
             ready: status.ready,
             not_ready_reasons: status.not_ready_reasons,
             warnings: status.warnings,

@@ -113,6 +113,13 @@ fn report_digest_comparison(comparison: &DigestComparison, output: &Output) -> R
     )))
 }
 
+/// Formats a node's live sessions, with a `~` before an estimate.
+pub(crate) fn format_session_count(view: &NodeStatusView) -> String {
+    let is_estimate = view.status.as_ref().is_ok_and(GetStatusResponse::is_session_count_estimated);
+    let prefix = if is_estimate { "~" } else { "" };
+    view.live_session_count().map(|count| format!("{prefix}{count}")).unwrap_or_default()
+}
+
 fn status_table(views: &[NodeStatusView]) -> Table {
     let mut table =
         Table::new(["NODE", "REGION", "STATE", "SESSIONS", "LAG", "MEMORY", "LOG", "DISK", "UPTIME"]);
@@ -124,7 +131,7 @@ fn status_table(views: &[NodeStatusView]) -> Table {
             view.node.name.clone(),
             view.node.region.clone(),
             view.readiness_label().to_owned(),
-            view.live_session_count().map(|count| count.to_string()).unwrap_or_default(),
+            format_session_count(view),
             cell(&|_| format_duration_ms(view.highest_replication_lag_ms())),
             cell(&|status| format_byte_size(status.resident_bytes)),
             cell(&|status| format_byte_size(status.log_bytes)),
@@ -162,6 +169,7 @@ fn node_status_to_json(view: &NodeStatusView) -> serde_json::Value {
         "layout_version": status.layout_version, "next_layout_version": status.next_layout_version,
         "unsynced_replica_ids": status.unsynced_replica_ids, "sessions": status.sessions,
         "live_sessions": status.live_sessions, "uptime_ms": status.uptime_ms,
+        "live_sessions_estimated": status.is_session_count_estimated(),
         "resident_bytes": status.resident_bytes, "held_bytes": status.held_bytes, "log_bytes": status.log_bytes,
         "disk_bytes": status.disk_bytes, "reads_total": status.reads_total,
         "writes_total": status.writes_total, "replays_total": status.replays_total,

@@ -79,7 +79,7 @@ fn redraw_rows(screen: &MultiProgress, bars: &mut Vec<ProgressBar>, rows: &[Stri
 fn render_rows(views: &[NodeStatusView], links: &[WanLinkStatus]) -> Vec<String> {
     let mut table = Table::new(["NODE", "REGION", "STATE", "SESSIONS", "LAG"]);
     for view in views {
-        let sessions = view.live_session_count().map(|count| count.to_string()).unwrap_or_default();
+        let sessions = super::status::format_session_count(view);
         table.add_row([
             view.node.name.clone(),
             view.node.region.clone(),

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::STATUS_POLL_INTERVAL;
 use super::rates::{ClusterSample, LoadStats, RequestRateAndLatency, SampleHistory};
+use crate::commands::status::format_session_count;
 use crate::doctor::diagnose_cluster;
 use crate::time_format::format_duration_ms;
 
@@ -136,7 +137,7 @@ fn node_row_cells(view: &NodeStatusView, load: Option<LoadStats>) -> [String; CO
     [
         name,
         state,
-        view.live_session_count().map(|count| count.to_string()).unwrap_or_default(),
+        format_session_count(view),
         load_cell(&|load| format!("{:.0}", load.read_histogram.requests_per_s)),
         load_cell(&|load| format_p99(&load.read_histogram)),
         load_cell(&|load| format!("{:.0}", load.write_histogram.requests_per_s)),

@@ -133,7 +133,11 @@ impl Metrics {
         // If the sessions cannot be counted, report 0 instead of failing the scrape. The next scrape tries
         // again.
         let live = self.handler.request_service.estimate_live_sessions().await.unwrap_or_default();
-        page.add_gauge("sojourn_live_sessions", "Live sessions stored on this node", count_to_f64(live));
+        page.add_gauge(
+            "sojourn_live_sessions",
+            "Live sessions stored on this node, estimated from a sample above 4,096 records",
+            count_to_f64(live),
+        );
         page.add_gauge(
             "sojourn_records",
             "Records stored on this node, including ended sessions, principals and policies",

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use sojourn_base::status::Failure;
 use sojourn_model::session::{Key, Partition, SessionIdSecretHash, SessionView};
+use sojourn_proto::cluster::v1::EXACT_COUNT_RECORDS_MAX;
 
 use crate::coordinator::RequestedSession;
 use crate::service::SessionRequestService;
@@ -15,7 +16,7 @@ const RECORDS_SCANNED_PER_COUNT_MAX: usize = 4_096;
 /// The number of records to read from the storage engine in one batch while counting.
 const RECORDS_PER_SCAN_BATCH: usize = 256;
 
-/// The time budget for counting the node's live sessions. It keeps status requests fast even when the node is
+/// The time budget for sampling the node's live sessions. It keeps status requests fast even when the node is
 /// busy.
 const SESSION_COUNT_TIME_BUDGET: Duration = Duration::from_millis(50);
 
@@ -50,18 +51,48 @@ impl SessionRequestService {
 
     /// Unstable. Returns the number of live sessions in the partitions that this node serves.
     ///
-    /// If there are more than `RECORDS_SCANNED_PER_COUNT_MAX` records, or the scan takes longer than
-    /// `SESSION_COUNT_TIME_BUDGET`, the result is extrapolated from the scanned records. Those records are
-    /// an unbiased sample, because keys are hashes.
+    /// Up to [`EXACT_COUNT_RECORDS_MAX`] records, the result is exact. Above that, it is extrapolated from the records that
+    /// fit in `SESSION_COUNT_TIME_BUDGET`. Those are an unbiased sample, because keys are hashes.
     ///
     /// # Errors
     /// Fails if the disk cannot be read or the clock cannot be trusted.
     #[doc(hidden)]
     pub async fn estimate_live_sessions(&self) -> Result<u64, Failure> {
-        self.estimate(|counts| counts.live_count_by_namespace.values().sum()).await
+        if self.served_record_count() > EXACT_COUNT_RECORDS_MAX {
+            return self.estimate(|counts| counts.live_count_by_namespace.values().sum()).await;
+        }
+        let engine = &self.coordinator.engine;
+        let now_ms = engine.trusted_wall_ms()?;
+        let mut live = 0;
+        for partition in self.nonempty_partitions() {
+            // This count has no time budget, so it avoids the disk.
+            let records = engine
+                .scan_without_cold_tombstones(partition, now_ms, None, RECORDS_SCANNED_PER_COUNT_MAX)
+                .await?;
+            for (key, state) in records {
+                let target =
+                    RequestedSession { key, partition, shown: SessionIdSecretHash::FOR_UNROTATED_ID };
+                live += u64::from(self.coordinator.is_live(target, &state, now_ms).await?);
+                tokio::task::coop::consume_budget().await;
+            }
+        }
+        Ok(live)
     }
 
-    /// Unstable. Like [`Self::estimate_live_sessions`], for the sessions of `namespace` that have no principal.
+    /// Returns the session partitions that this node serves and that have records.
+    fn nonempty_partitions(&self) -> Vec<Partition> {
+        let coordinator = &self.coordinator;
+        let partitions = (0..=u16::MAX).map(Partition).take(coordinator.partition_count as usize);
+        partitions
+            .filter(|it| coordinator.router.serves_partition(*it) && coordinator.engine.record_count(*it) > 0)
+            .collect()
+    }
+
+    fn served_record_count(&self) -> u64 {
+        self.nonempty_partitions().into_iter().map(|it| self.coordinator.engine.record_count(it)).sum()
+    }
+
+    /// Unstable. Estimates the number of live sessions of `namespace` that have no principal.
     /// Returns `None` if the sample contains no record of that namespace.
     #[doc(hidden)]
     pub async fn estimate_sessions_without_user(&self, namespace: &str) -> Result<Option<u64>, Failure> {
@@ -77,12 +108,11 @@ impl SessionRequestService {
     }
 
     async fn estimate(&self, mut select: impl FnMut(&RecordCounts) -> u64) -> Result<u64, Failure> {
-        let partitions = (0..=u16::MAX).map(Partition).take(self.coordinator.partition_count as usize);
         let mut selected = 0;
         let mut scanned = 0;
         let mut total_records = 0;
         let deadline = self.coordinator.env.clock.monotonic() + SESSION_COUNT_TIME_BUDGET;
-        for partition in partitions.filter(|partition| self.coordinator.router.serves_partition(*partition)) {
+        for partition in self.nonempty_partitions() {
             total_records += self.coordinator.engine.record_count(partition);
             // Keep scanning past the deadline while the sample is empty, because there would be nothing to
             // extrapolate from.

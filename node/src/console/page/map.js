@@ -1,8 +1,8 @@
 // The map of regions, and the table of links between them.
 
 import { byId, drawing, element, fillTable } from "./dom.js";
-import { health, linksOf, liveSessions, regionsOf } from "./topology.js";
-import { count, duration, known } from "./units.js";
+import { health, isSessionCountEstimated, linksOf, liveSessions, regionsOf } from "./topology.js";
+import { duration, known, markedCount } from "./units.js";
 
 const LINK_LABELS = { good: "up", warn: "degraded", bad: "down", unknown: "unknown" };
 const LABEL_WIDTH = 100;
@@ -31,7 +31,8 @@ function box(cluster, name, nodes, [x, y]) {
     return drawing("circle", { class: state, cx: left + 18 + at * 14, cy: top + 58, r: 5 }, title);
   });
   const sessions = liveSessions(cluster, nodes);
-  const caption = sessions === undefined ? "sessions unknown" : `${count(sessions)} sessions`;
+  const isEstimate = isSessionCountEstimated(cluster, nodes);
+  const caption = sessions === undefined ? "sessions unknown" : `${markedCount(sessions, isEstimate)} sessions`;
   return drawing(
     "g",
     { class: sessions === undefined ? "unknown" : undefined },

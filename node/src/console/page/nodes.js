@@ -3,7 +3,7 @@
 import { byId, element, fillTable } from "./dom.js";
 import { ACTION_LABELS, askToChange, isOperator } from "./operator.js";
 import { health, isLeader } from "./topology.js";
-import { bytes, count, duration, known } from "./units.js";
+import { bytes, duration, known, markedCount } from "./units.js";
 
 const CERTIFICATE_MS_WARN = 30 * 86_400_000;
 
@@ -31,7 +31,7 @@ function row(cluster, node) {
   const cells = [
     element("strong", {}, node.name),
     state(cluster, node),
-    told((it) => known(it.live_sessions, count)),
+    told((it) => known(it.live_sessions, (value) => markedCount(value, it.live_sessions_estimated))),
     told((it) => `${bytes(it.resident_bytes)} of ${bytes(it.cache_bytes_max)}`),
     told((it) => bytes(it.disk_bytes)),
     told(lag),

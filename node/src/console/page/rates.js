@@ -1,8 +1,8 @@
 // Rates and latencies: what has changed since the state before.
 
 import { byId, drawing, element, fillTable } from "./dom.js";
-import { liveSessions, regionsOf } from "./topology.js";
-import { bytes, count, duration } from "./units.js";
+import { isSessionCountEstimated, liveSessions, regionsOf } from "./topology.js";
+import { bytes, count, duration, markedCount } from "./units.js";
 
 // Two minutes, at a state a second.
 const HISTORY_MAX = 120;
@@ -14,7 +14,7 @@ const tiles = [
   { title: "Errors per second", of: (now) => now.errors, show: count },
   { title: "Read latency, p99", of: (now) => now.readMs, show: duration },
   { title: "Write latency, p99", of: (now) => now.writeMs, show: duration },
-  { title: "Live sessions", of: (now) => now.sessions, show: count },
+  { title: "Live sessions", of: (now) => now.sessions, show: (value, now) => markedCount(value, now.isEstimate) },
   { title: "Cross-region traffic", of: (now) => now.wanBytes, show: (rate) => `${bytes(rate)}/s` },
   { title: "CPU, busiest node", of: (now) => now.cpu, show: (share) => `${Math.round(share * 100)}%` },
 ];
@@ -72,8 +72,9 @@ function measure(cluster) {
   const regions = [...regionsOf(cluster).values()];
   const counts = regions.map((region) => liveSessions(cluster, region)).filter(Number.isFinite);
   const sessions = counts.length > 0 ? Math.max(...counts) : undefined;
+  const isEstimate = isSessionCountEstimated(cluster, cluster.nodes);
   // A rate needs two samples of the same node.
-  if (nodes.length === 0) return { sessions };
+  if (nodes.length === 0) return { sessions, isEstimate };
   return {
     reads: reads.total / seconds,
     writes: writes.total / seconds,
@@ -81,6 +82,7 @@ function measure(cluster) {
     readMs: slowest(reads),
     writeMs: slowest(writes),
     sessions,
+    isEstimate,
     wanBytes: Math.round(grown("wan_sent_bytes_total") / seconds),
     cpu: Math.max(0, ...busy),
   };
@@ -122,7 +124,7 @@ export function showRates(cluster) {
       "div",
       { class: "tile" },
       element("p", {}, title),
-      element("strong", {}, of(now) === undefined ? "–" : show(of(now))),
+      element("strong", {}, of(now) === undefined ? "–" : show(of(now), now)),
       history.length > 1 ? sparkline(history.map((sample) => of(sample) ?? 0)) : undefined,
     );
   byId("tiles").replaceChildren(...tiles.map(tile));

@@ -20,6 +20,12 @@ export function liveSessions(cluster, nodes) {
   return Math.round((mean * nodes.length) / Math.min(cluster.replicas_per_region, nodes.length));
 }
 
+/** Whether `liveSessions` is an estimate. It is exact if each session's replicas have all counted it. */
+export function isSessionCountEstimated(cluster, nodes) {
+  const isExact = (node) => node.state === "active" && node.status?.live_sessions_estimated === false;
+  return cluster.next_layout_version !== 0 || !nodes.every(isExact);
+}
+
 /** A node's state, as a CSS class and a label. */
 export function health(cluster, node) {
   if (node.status) {

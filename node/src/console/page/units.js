@@ -37,6 +37,11 @@ export function count(value) {
   return value >= 10_000 ? `${short(value / 1_000)} k` : short(value);
 }
 
+/** A count, with a "~" before an estimate. */
+export function markedCount(value, isEstimate) {
+  return `${isEstimate ? "~" : ""}${count(value)}`;
+}
+
 /** The time of day. */
 export function clock(ms) {
   return new Date(ms).toLocaleTimeString();
