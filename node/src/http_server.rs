@@ -76,7 +76,8 @@ async fn serve_connection(
     let service = service_fn(|mut request: Request<Incoming>| {
         slot.mark_active();
         request.extensions_mut().insert(ConnectInfo(from));
-        let is_logout = request.uri().path() == REVOKE_PATH;
+        let path = request.uri().path();
+        let is_logout = path == REVOKE_PATH || crate::console::LOGOUT_PATHS.contains(&path);
         let response = handle_request(routes.clone(), request).boxed();
         if is_logout { logouts.run(response, None) } else { response }
     });

@@ -23,6 +23,7 @@ use sojourn_replication::Replication;
 use sojourn_service::access::{AccessControl, Grants};
 use sojourn_service::audit::AuditLog;
 use sojourn_service::service::keys::RedisKeySettings;
+use sojourn_service::service::support::SupportService;
 use sojourn_storage::engine::{Engine, EngineConfig};
 use sojourn_storage::store::Store;
 use tokio::sync::Notify;
@@ -198,7 +199,7 @@ pub(crate) async fn run_with_memory_budget(
     // Each process runs only one node, so these cells are still empty.
     let _ = process.metrics.set(node.grpc_api.metrics());
     let _ = process.token_endpoints.set(node.grpc_api.token_endpoints(token_clients.clone()));
-    let _ = process.console.set(Console::new(ConsoleDependencies {
+    let console = Console::new(ConsoleDependencies {
         here: node.grpc_api.console_routes(),
         own: node.membership_handle.replica_id(),
         membership: node.membership_handle.watch(),
@@ -208,7 +209,9 @@ pub(crate) async fn run_with_memory_budget(
         requires_login_to_view: config.api.metrics_need_login,
         access_control: access_control.clone(),
         env: env.clone(),
-    }));
+    });
+    let support = SupportService::new(node.grpc_api.request_service().clone(), &access_control);
+    let _ = process.console.set(console.with_support(support));
     let engine = node.engine.clone();
     let members = node.membership_handle.clone();
     let disk_failed = process.disk_failed.clone();

@@ -1,50 +1,9 @@
 // Uses the console in a real browser, as an operator would. Arguments: SCENARIO URL [SCREENSHOTS]
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import path from "node:path";
-import puppeteer from "puppeteer-core";
-import { data, waitUntil } from "./cluster.mjs";
-
-const [scenario, url, screenshots] = process.argv.slice(2);
-const SIZES = {
-  desk: { width: 1280, height: 800 },
-  phone: { width: 390, height: 844, isMobile: true, hasTouch: true },
-};
-const PATIENCE_MS = 20_000;
-
-/** The page that is in use: a picture of it tells why a step has failed. */
-let shown;
-
-const sojourn = (...args) => execFileSync("sojourn", ["--data", data, "--json", ...args], { encoding: "utf8" });
-
-const until = (what, condition) => waitUntil(condition, what, PATIENCE_MS);
-
-async function open(browser, size, scheme, url, health = "good") {
-  const page = await browser.newPage();
-  page.setDefaultTimeout(PATIENCE_MS);
-  const problems = [];
-  page.on("pageerror", (error) => problems.push(String(error)));
-  page.on("console", (message) => {
-    if (["error", "warn"].includes(message.type())) problems.push(message.text());
-  });
-  await page.setViewport(SIZES[size]);
-  await page.emulateMediaFeatures([{ name: "prefers-color-scheme", value: scheme }]);
-  await page.goto(url);
-  await page.waitForSelector(`#health.${health}`);
-  // Rates are there with the second state.
-  await page.waitForSelector("#tiles svg");
-  return { page, problems };
-}
-
-/** Presses Tab until what a selector names has the focus. */
-async function tabTo(page, selector) {
-  for (let steps = 0; steps < 200; steps += 1) {
-    if (await page.evaluate((wanted) => document.activeElement?.matches(wanted), selector)) return;
-    await page.keyboard.press("Tab");
-  }
-  assert.fail(`the keyboard does not reach ${selector}`);
-}
+import { open, runScenario, SIZES, screenshots, sojourn, tabTo, until } from "./browser.mjs";
+import { data } from "./cluster.mjs";
 
 async function looks(browser, url, health = "good") {
   for (const size of Object.keys(SIZES)) {
@@ -68,7 +27,6 @@ async function looks(browser, url, health = "good") {
 async function operates(browser, url) {
   const { session_id: id } = JSON.parse(sojourn("session", "create", "--attr", "cart=apples"));
   const { page } = await open(browser, "desk", "light", url);
-  shown = page;
   const requests = [];
   page.on("request", (request) => requests.push(request.url()));
   await tabTo(page, "[name=session_id]");
@@ -110,7 +68,6 @@ async function operates(browser, url) {
 /** From inside an isolated region, the console reports the partition and marks what it cannot see as unknown. */
 async function showsPartition(browser, url) {
   const { page } = await open(browser, "desk", "light", url);
-  shown = page;
   sojourn("link", "isolate", "eu");
   await page.waitForFunction(() =>
     /Regions ap, us are unreachable/.test(document.getElementById("health").textContent),
@@ -127,15 +84,4 @@ async function showsPartition(browser, url) {
   await looks(browser, url, "bad");
 }
 
-const browser = await puppeteer.launch({
-  executablePath: "/usr/bin/chromium",
-  args: ["--no-sandbox", "--disable-gpu"],
-});
-try {
-  await { looks, showsPartition, operates }[scenario](browser, url);
-} catch (error) {
-  if (screenshots) await shown?.screenshot({ path: path.join(screenshots, "failure.png"), fullPage: true });
-  throw error;
-} finally {
-  await browser.close();
-}
+await runScenario({ looks, showsPartition, operates });

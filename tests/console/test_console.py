@@ -1,4 +1,4 @@
-"""Runs the scenarios of operator.mjs in Chromium."""
+"""Runs the scenarios of operator.mjs and support.mjs in Chromium."""
 
 from pathlib import Path
 
@@ -17,10 +17,14 @@ def cluster(binaries, directory):
 
 @pytest.fixture(scope="module")
 def in_browser(cluster, directory, pytestconfig):
-    script = copy_scripts(Path(__file__).parent, directory, "puppeteer-core@24.43.1") / "operator.mjs"
+    copy_scripts(Path(__file__).parent, directory, "puppeteer-core@24.43.1")
     url = f"http://127.0.0.1:{cluster.nodes[0].operations_port}/"
     screenshots = pytestconfig.option.screenshots or ""
-    return lambda scenario: run("node", script, scenario, url, screenshots, env=cluster.environment())
+
+    def run_scenario(scenario: str, script: str = "operator.mjs") -> None:
+        run("node", directory / script, scenario, url, screenshots, env=cluster.environment())
+
+    return run_scenario
 
 
 @pytest.fixture
@@ -28,6 +32,16 @@ def traffic(cluster):
     with running(*cluster.command, "--json", "soak", "--for", "20s", log=cluster.directory / "soak.log") as users:
         yield
         users.kill()
+
+
+@pytest.mark.parametrize("scenario", ["endsSessionsByKeyboard", "endsSessionsOnPhone", "turnsPages"])
+def test_support_request(in_browser, scenario):
+    in_browser(scenario, "support.mjs")
+
+
+def test_regions_confirm_a_logout_when_a_network_partition_heals(in_browser, cluster, stack):
+    stack.callback(cluster.cli, "link", "rejoin", "us")
+    in_browser("watchesPartition", "support.mjs")
 
 
 @pytest.mark.usefixtures("traffic")

@@ -131,7 +131,7 @@ pub(super) struct LogFilterBody {
 impl Console {
     /// Returns the shared console for handling a request. Fails if the node is still starting, or if the
     /// request does not come from a logged-in operator.
-    fn require_operator_login<'c>(
+    pub(super) fn require_operator_login<'c>(
         console: &'c SharedConsole,
         headers: &HeaderMap,
     ) -> Result<&'c Self, ConsoleError> {
@@ -220,7 +220,7 @@ fn request_with_timeout<T>(message: T) -> Request<T> {
     request
 }
 
-fn to_console_error(status: Status) -> ConsoleError {
+pub(super) fn to_console_error(status: Status) -> ConsoleError {
     let code = match status.code() {
         Code::InvalidArgument => StatusCode::BAD_REQUEST,
         Code::NotFound => StatusCode::NOT_FOUND,

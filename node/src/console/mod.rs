@@ -1,7 +1,8 @@
-//! The web console on the operations port, which shows the whole cluster and lets operators change its nodes.
+//! The web console on the operations port, which shows the whole cluster. Operators can change its nodes
+//! and log users out.
 //!
 //! The console uses the same gRPC services as any other client. It calls its own node in-process, and other
-//! nodes over TLS.
+//! nodes over TLS. Support requests go directly to the request service.
 
 mod actions;
 mod hosts;
@@ -10,6 +11,7 @@ mod page;
 mod state;
 mod status_poller;
 mod stream;
+mod support;
 
 use std::sync::Arc;
 
@@ -22,6 +24,7 @@ use sojourn_base::transport::{LruConnectionSlots, PeerChannels};
 use sojourn_membership::MembershipWatch;
 use sojourn_model::session::ReplicaId;
 use sojourn_service::access::AccessControl;
+use sojourn_service::service::support::SupportService;
 use tonic::service::Routes;
 
 use self::login::LoginRegistry;
@@ -33,6 +36,11 @@ pub use crate::compat::console::*;
 /// The maximum number of concurrent event streams to console pages. Anonymous and logged-in viewers each have
 /// this limit. At the limit, a new stream closes the oldest one.
 const CONCURRENT_EVENT_STREAMS_MAX: usize = 32;
+
+const END_SESSION_PATH: &str = "/console/end-session";
+const END_ALL_SESSIONS_PATH: &str = "/console/end-all-sessions";
+/// The requests that must finish even if the browser disconnects.
+pub(crate) const LOGOUT_PATHS: [&str; 2] = [END_SESSION_PATH, END_ALL_SESSIONS_PATH];
 
 /// The dependencies for constructing a `Console`.
 pub struct ConsoleDependencies {
@@ -61,6 +69,8 @@ pub struct ConsoleDependencies {
 /// The web console of a running node.
 pub struct Console {
     local_grpc_services: Routes,
+    /// Set separately, because the released `ConsoleDependencies` cannot gain a field.
+    support: Option<SupportService>,
     status_poller: StatusPoller,
     login_registry: LoginRegistry,
     logging_handle: Option<Arc<LoggingHandle>>,
@@ -89,11 +99,16 @@ impl Console {
             login_registry: LoginRegistry::new(password_store, access_control, env.clone()),
             status_poller: StatusPoller::new(local_grpc_services.clone(), own, membership, channels, env),
             local_grpc_services,
+            support: None,
             logging_handle,
             anonymous_event_stream_limiter: (!requires_login_to_view)
                 .then(|| LruConnectionSlots::new(CONCURRENT_EVENT_STREAMS_MAX)),
             operator_event_stream_limiter: LruConnectionSlots::new(CONCURRENT_EVENT_STREAMS_MAX),
         }
+    }
+
+    pub(crate) fn with_support(self, support: SupportService) -> Self {
+        Self { support: Some(support), ..self }
     }
 }
 
@@ -111,6 +126,11 @@ pub(crate) fn console_routes(console: SharedConsole, hosts: Arc<[String]>) -> Ro
         .route("/console/login", post(login::log_in))
         .route("/console/logout", post(login::log_out))
         .route("/console/explain", post(actions::explain_session))
+        .route("/console/find-user", post(support::find_user))
+        .route("/console/user-sessions", post(support::list_sessions))
+        .route(END_SESSION_PATH, post(support::end_session))
+        .route(END_ALL_SESSIONS_PATH, post(support::end_all_sessions))
+        .route("/console/watch-logout", post(support::watch_logout))
         .route("/console/plan", post(actions::plan_node_change))
         .route("/console/change", post(actions::apply_node_change))
         .route("/console/log-filter", post(actions::set_log_filter))

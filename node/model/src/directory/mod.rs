@@ -11,6 +11,8 @@ pub mod decision;
 pub mod end_marker;
 pub mod ends;
 pub mod entry;
+#[doc(hidden)]
+pub mod login_history;
 pub mod period;
 pub mod policy;
 pub mod principal;

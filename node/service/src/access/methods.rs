@@ -164,10 +164,13 @@ const AUDITED_METHODS: [&str; 17] = [
     "SOJOURN.LISTED",
 ];
 
+/// The console's lookups. Unlike the reads of applications, they are audited.
+const CONSOLE_LOOKUPS: [&str; 4] = ["FindUser", "ViewSessions", "WatchLogout", "ViewApiKeys"];
+
 /// Returns the method name without its service prefix if the method is audited, and `None` otherwise.
 pub(super) fn audited_method_name(path: &str) -> Option<&str> {
     let name = short_method_name(path);
-    AUDITED_METHODS.contains(&name).then_some(name)
+    (AUDITED_METHODS.contains(&name) || CONSOLE_LOOKUPS.contains(&name)).then_some(name)
 }
 
 /// Returns a form of `path` that is safe to write to the audit log. The client controls the path, so anything

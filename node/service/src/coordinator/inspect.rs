@@ -163,7 +163,7 @@ impl RequestCoordinator {
         self.fetch_and_merge_states(key, Consistency::LocalQuorum, wait).await
     }
 
-    async fn fetch_and_merge_states(
+    pub(super) async fn fetch_and_merge_states(
         &self,
         key: Key,
         level: Consistency,

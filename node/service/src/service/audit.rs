@@ -93,6 +93,6 @@ impl SessionRequestService {
     }
 }
 
-fn failure_reason<T>(result: &Result<T, Failure>) -> Option<&'static str> {
+pub(super) fn failure_reason<T>(result: &Result<T, Failure>) -> Option<&'static str> {
     result.as_ref().err().map(|failure| failure.reason().as_str())
 }

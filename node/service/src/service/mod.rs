@@ -27,6 +27,8 @@ mod record_counts;
 mod request;
 mod retries;
 mod sessions;
+#[doc(hidden)]
+pub mod support;
 mod target;
 #[doc(hidden)]
 pub mod tokens;

@@ -8,6 +8,7 @@ import { asOperator, nextLogin, post, startOperator } from "./operator.js";
 import { showRates } from "./rates.js";
 import { summary } from "./topology.js";
 import { clock } from "./units.js";
+import { startUsers } from "./users.js";
 
 const LOG_MAX = 200;
 
@@ -32,6 +33,7 @@ function show({ cluster, log, log_filter, can_log_in }) {
   byId("cluster-id").textContent = cluster.cluster_id;
   byId("here").textContent = cluster.here;
   byId("login").hidden = !can_log_in;
+  for (const section of document.querySelectorAll(".needs-login")) section.hidden = !can_log_in;
   byId("log-filter").hidden = !can_log_in || log_filter === null;
   const filter = byId("log-filter").elements.log_filter;
   if (document.activeElement !== filter) filter.value = log_filter ?? "";
@@ -82,4 +84,5 @@ byId("log-filter").addEventListener("submit", async (event) => {
 });
 startOperator();
 startExplain();
+startUsers();
 follow();

@@ -35,22 +35,28 @@ export async function post(path, message) {
 }
 
 function setLoggedIn(isSo) {
+  if (loggedIn && !isSo) {
+    for (const content of document.querySelectorAll(".private")) content.replaceChildren();
+  }
   loggedIn = isSo;
   byId("login").textContent = isSo ? "Log out" : "Log in";
 }
 
 /** Opens a dialog; `submit` is called at its main button and by Enter, and keeps it open by throwing. */
-function open(dialog, submit, cancelled = () => {}) {
+export function openDialog(dialog, submit, cancelled = () => {}) {
   const form = dialog.querySelector("form");
   const error = dialog.querySelector(".error");
   error.textContent = "";
   let isDone = false;
+  let isSubmitting = false;
   dialog.querySelector(".cancel").onclick = () => dialog.close();
   dialog.onclose = () => {
     if (!isDone) cancelled();
   };
   form.onsubmit = async (event) => {
     event.preventDefault();
+    if (isSubmitting) return;
+    isSubmitting = true;
     try {
       await submit(new FormData(form));
       isDone = true;
@@ -58,6 +64,7 @@ function open(dialog, submit, cancelled = () => {}) {
     } catch (problem) {
       error.textContent = problem.message;
     }
+    isSubmitting = false;
   };
   dialog.showModal();
 }
@@ -72,12 +79,19 @@ function logIn(then = () => {}, cancelled = () => {}) {
     onLogin();
     then();
   };
-  open(dialog, submit, cancelled);
+  openDialog(dialog, submit, cancelled);
 }
 
 /** Makes a call that needs a login, after asking for one if there is none. */
 export async function asOperator(call) {
-  if (loggedIn) return call();
+  if (loggedIn) {
+    try {
+      return await call();
+    } catch (problem) {
+      // If the login has expired, ask for a new one.
+      if (loggedIn) throw problem;
+    }
+  }
   return new Promise((resolve, reject) => {
     logIn(
       () => call().then(resolve, reject),
@@ -120,7 +134,7 @@ export function askToChange(node, action) {
   };
   chosen.onchange = show;
   show();
-  open(dialog, (form) => post("change", { ...change(), accept_loss: form.get("accept_loss") === "on" }));
+  openDialog(dialog, (form) => post("change", { ...change(), accept_loss: form.get("accept_loss") === "on" }));
 }
 
 /** Wires the login button. */
@@ -131,6 +145,7 @@ export function startOperator() {
       return;
     }
     await post("logout");
+    byId("find-user").reset();
     setLoggedIn(false);
   });
 }

@@ -16,7 +16,7 @@ use crate::coordinator::validity::AccessKind;
 use crate::coordinator::{Deadline, DenialReason, RequestCoordinator, ResolvedWriteOptions};
 
 /// How long after its list entry a login may still be on its way to the session's record, in milliseconds.
-const LOGIN_IN_FLIGHT_MS: u64 = 60_000;
+pub(super) const LOGIN_IN_FLIGHT_MS: u64 = 60_000;
 
 /// The number of other entries that a login checks for ended sessions. It removes more than it adds, so a list
 /// stays proportional to its live sessions.
@@ -208,7 +208,7 @@ impl RequestCoordinator {
 }
 
 /// Returns whether `view` is a deleted or expired Redis key, which the entry's login is about to create again.
-fn precedes_reuse_of_key(view: &SessionView<'_>, entry: &SessionListEntry) -> bool {
+pub(super) fn precedes_reuse_of_key(view: &SessionView<'_>, entry: &SessionListEntry) -> bool {
     let ended_at_ms = view.revocation().map_or(view.expires_at_ms(), |revocation| revocation.stamp.wall_ms());
     view.redis_key_generation() != RedisKeyGeneration::NONE && ended_at_ms < entry.login_ms
 }

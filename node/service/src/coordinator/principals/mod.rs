@@ -1,6 +1,7 @@
 //! Manages principals: their session lists, session limits and logouts, including those from identity providers.
 
 mod cache;
+mod history;
 mod late_logins;
 mod list;
 mod login;
@@ -11,6 +12,7 @@ mod session_limit;
 mod sessions;
 mod writes;
 
+pub(crate) use history::LoginState;
 pub(super) use login::{PendingLogin, SessionListEntryId, check_device_name};
 pub use logout::GlobalLogoutOutcome;
 pub use provider_logouts::LogoutToken;

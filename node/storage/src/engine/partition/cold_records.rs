@@ -189,9 +189,7 @@ impl PartitionState {
             if !self.is_cached(key) {
                 self.cold_records.add(key, record);
             }
-            self.logout_and_policy_change_filter
-                .iter()
-                .for_each(|it| it.add_record_if_it_has_logout(key, record));
+            self.logout_and_policy_change_filter.iter().for_each(|it| it.add_record(key, record));
         }
         if end.is_none() {
             self.logout_and_policy_change_filter

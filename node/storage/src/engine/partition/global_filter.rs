@@ -6,12 +6,15 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
 use sojourn_model::session::epoch::contains_any_logout;
 use sojourn_model::session::{DecodeLimits, Key};
+
+use super::namespace_names::NamespaceNames;
 
 /// The size of the Bloom filter in 64-bit words (1 MiB). With logouts from a million principals since
 /// startup, the false positive rate is about 5%.
@@ -31,6 +34,7 @@ pub struct LogoutAndPolicyChangeFilter {
     /// Whether all records that were on disk at startup have been added to the filter.
     is_startup_scan_complete: AtomicBool,
     record_change_counters: Vec<AtomicU64>,
+    namespaces: NamespaceNames,
 }
 
 impl Default for LogoutAndPolicyChangeFilter {
@@ -40,6 +44,7 @@ impl Default for LogoutAndPolicyChangeFilter {
             logout_bloom_filter: zeros(BLOOM_FILTER_WORD_COUNT),
             is_startup_scan_complete: AtomicBool::new(false),
             record_change_counters: zeros(RECORD_CHANGE_COUNTER_COUNT),
+            namespaces: NamespaceNames::default(),
         }
     }
 }
@@ -58,8 +63,17 @@ impl LogoutAndPolicyChangeFilter {
         self.record_change_counters[key_hash(key) % RECORD_CHANGE_COUNTER_COUNT].load(SeqCst)
     }
 
-    /// Adds a scanned or changed record to the Bloom filter if it contains a logout or cannot be decoded.
-    pub(super) fn add_record_if_it_has_logout(&self, key: &Key, state: &Bytes) {
+    /// Unstable. Returns the namespaces that have users or policies, and whether that list is complete.
+    #[doc(hidden)]
+    pub fn namespaces(&self) -> (BTreeSet<String>, bool) {
+        let is_scanned = self.is_startup_scan_complete.load(SeqCst);
+        let (names, has_all) = self.namespaces.snapshot();
+        (names, is_scanned && has_all)
+    }
+
+    /// Notes a scanned or changed record. It enters the Bloom filter if it contains a logout or cannot be decoded.
+    pub(super) fn add_record(&self, key: &Key, state: &Bytes) {
+        self.namespaces.add_record(state);
         if !matches!(contains_any_logout(state, &DecodeLimits::default()), Ok(false))
             && !sojourn_model::injected_bug!(FilterMissesLogouts)
         {
@@ -120,7 +134,7 @@ mod tests {
     fn rules_out_keys_only_when_complete_and_never_incomplete_records() {
         let filter = LogoutAndPolicyChangeFilter::default();
         (0..1_000).for_each(|number| filter.add_record_with_missing_writes(&key(number)));
-        filter.add_record_if_it_has_logout(&key(1_000), &Bytes::from_static(b"malformed"));
+        filter.add_record(&key(1_000), &Bytes::from_static(b"malformed"));
         let may_end = || (0..5_000).filter(|number| filter.may_contain_logout(&key(*number)));
         assert_eq!(may_end().count(), 5_000);
         filter.mark_startup_scan_complete();

@@ -18,6 +18,7 @@ pub(super) mod idempotency;
 mod key_map;
 mod lookup;
 pub(super) mod metadata;
+mod namespace_names;
 mod quarantine;
 mod ranges;
 mod released;
@@ -277,7 +278,7 @@ impl PartitionState {
     ) {
         if let Some(filter) = &self.logout_and_policy_change_filter {
             filter.mark_record_changed(&key);
-            state.iter().for_each(|state| filter.add_record_if_it_has_logout(&key, state));
+            state.iter().for_each(|state| filter.add_record(&key, state));
         }
         let is_touch = changed.is_touch();
         self.changed_field_tracker.track_change(&key, changed);

@@ -1,6 +1,7 @@
 //! Prunes a record's tombstones in a write of its own. The caller must hold the partition's lock.
 
 use sojourn_model::command::Command;
+use sojourn_model::directory::login_history;
 use sojourn_model::session::pruning::EntryCounts;
 use sojourn_model::session::{Key, SessionView};
 use sojourn_model::step::{SessionCommandError, WriteFormat};
@@ -71,7 +72,9 @@ impl EngineShared {
             return Ok(false);
         }
         let mut session = self.decode_stored_session(&record)?;
-        let Some(fragment) = session.prune(|dot| partition.received_dots.has_applied_all_up_to(dot, now_ms))
+        let kept = if self.is_global(key) { login_history::writes_to_keep(&session) } else { Vec::new() };
+        let Some(fragment) = session
+            .prune(|dot| !kept.contains(&dot) && partition.received_dots.has_applied_all_up_to(dot, now_ms))
         else {
             return Ok(false);
         };

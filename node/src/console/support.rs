@@ -1,0 +1,109 @@
+//! The HTTP handlers for support requests. All parameters are in POST bodies, so that user names never appear in URLs.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use serde::Deserialize;
+use sojourn_base::status::Failure;
+use sojourn_service::coordinator::PrincipalName;
+use sojourn_service::service::support::{LogoutProgress, SessionPage, SupportService, UserMatches};
+
+use super::actions::to_console_error;
+use super::login::{ConsoleError, login_required_error, node_starting_error};
+use super::{Console, SharedConsole};
+
+#[derive(Deserialize)]
+pub(super) struct FindUserParams {
+    user: String,
+}
+
+#[derive(Deserialize)]
+pub(super) struct UserParams {
+    namespace: String,
+    user: String,
+}
+
+#[derive(Deserialize)]
+pub(super) struct PageParams {
+    #[serde(flatten)]
+    user: UserParams,
+    #[serde(default)]
+    offset: usize,
+}
+
+#[derive(Deserialize)]
+pub(super) struct SessionParams {
+    #[serde(flatten)]
+    user: UserParams,
+    reference: String,
+}
+
+#[derive(Deserialize)]
+pub(super) struct WatchLogoutParams {
+    token: String,
+}
+
+impl UserParams {
+    fn name(&self) -> PrincipalName<'_> {
+        PrincipalName { namespace: &self.namespace, principal: &self.user }
+    }
+}
+
+impl Console {
+    fn support(&self) -> Result<&SupportService, ConsoleError> {
+        self.support.as_ref().ok_or_else(node_starting_error)
+    }
+}
+
+pub(super) async fn find_user(
+    State(console): State<SharedConsole>,
+    headers: HeaderMap,
+    Json(params): Json<FindUserParams>,
+) -> Result<Json<UserMatches>, ConsoleError> {
+    let support = Console::require_operator_login(&console, &headers)?.support()?;
+    respond(support.find_user(&params.user).await)
+}
+
+pub(super) async fn list_sessions(
+    State(console): State<SharedConsole>,
+    headers: HeaderMap,
+    Json(params): Json<PageParams>,
+) -> Result<Json<SessionPage>, ConsoleError> {
+    let support = Console::require_operator_login(&console, &headers)?.support()?;
+    respond(support.list_sessions(params.user.name(), params.offset).await)
+}
+
+pub(super) async fn end_session(
+    State(console): State<SharedConsole>,
+    headers: HeaderMap,
+    Json(params): Json<SessionParams>,
+) -> Result<Json<LogoutProgress>, ConsoleError> {
+    let support = Console::require_operator_login(&console, &headers)?.support()?;
+    respond(support.end_session(params.user.name(), &params.reference).await)
+}
+
+pub(super) async fn end_all_sessions(
+    State(console): State<SharedConsole>,
+    headers: HeaderMap,
+    Json(params): Json<UserParams>,
+) -> Result<Json<LogoutProgress>, ConsoleError> {
+    let support = Console::require_operator_login(&console, &headers)?.support()?;
+    respond(support.end_all_sessions(params.name()).await)
+}
+
+pub(super) async fn watch_logout(
+    State(console): State<SharedConsole>,
+    headers: HeaderMap,
+    Json(params): Json<WatchLogoutParams>,
+) -> Result<Json<LogoutProgress>, ConsoleError> {
+    let console = console.get().ok_or_else(node_starting_error)?;
+    // The page polls by itself, which must not keep an unattended login alive.
+    if !console.login_registry.has_valid_login(&headers) {
+        return Err(login_required_error());
+    }
+    respond(console.support()?.watch_logout(&params.token).await)
+}
+
+fn respond<T>(result: Result<T, Failure>) -> Result<Json<T>, ConsoleError> {
+    result.map(Json).map_err(|failure| to_console_error(failure.into_status()))
+}
