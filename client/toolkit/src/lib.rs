@@ -21,6 +21,8 @@ pub mod certificate_authority;
 pub mod cluster;
 pub mod dev_ca;
 pub mod error;
+#[doc(hidden)]
+pub mod extra_config;
 pub mod host;
 pub mod output;
 pub mod private_files;

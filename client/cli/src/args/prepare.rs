@@ -9,21 +9,23 @@ use clap::Args;
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:
-  sojourn prepare prod eu/eu-1=eu-1.example us/us-1=us-1.example ap/ap-1=ap-1.example
+  sojourn prepare prod --http eu/eu-1=eu-1.example us/us-1=us-1.example ap/ap-1=ap-1.example
   sojourn prepare prod eu/eu-4=10.1.0.4   # add a node
+  sojourn prepare prod --http             # add the HTTP port to an existing cluster
   sojourn prepare prod --renew            # renew all certificates for another year
   sojourn prepare prod --renew --certificate-name sessions.example   # add a load balancer's name
 
 The first node of a new cluster is its bootstrap node. Nodes use port 7001 unless you give a
-port. They serve Redis clients on port 6379, with TLS and a generated password. Further nodes
-on the same host get the next free Redis port.
+port. They serve Redis clients on port 6379, with TLS and a generated password. With --http,
+they serve JSON and gRPC on port 7301, with TLS and a generated API key. Further nodes on the
+same host get the next free Redis and HTTP ports.
 
 Nodes that you add later use the options that the cluster was created with, unless you
 override them. The configuration of an existing node is never changed.
 
 Copy DIR/nodes/NAME to /etc/sojourn on that node's machine. DIR/clients has the client
-certificates for applications and operators, and the Redis password. Keep DIR/authority secret:
-it contains the CA key and the cluster key, so anyone who can read it can access the cluster.")]
+certificates, the Redis password and the API key. Keep DIR/authority secret: it contains the
+CA key and the cluster key, so anyone who can read it can access the cluster.")]
 pub(crate) struct PrepareClusterFilesArgs {
     /// Output directory; its name becomes the cluster ID of a new cluster.
     #[arg(value_name = "DIR")]
@@ -53,7 +55,28 @@ pub(crate) struct PrepareClusterFilesArgs {
     /// Do not serve Redis clients.
     #[arg(long, requires = "nodes", conflicts_with_all = ["redis_listen", "redis_plaintext"])]
     pub(crate) no_redis: bool,
+    #[command(flatten)]
+    pub(crate) http: PrepareHttpArgs,
+    /// TOML file with settings to add to each new node's configuration, such as gateways and OIDC providers.
+    #[arg(long, value_name = "FILE", requires = "nodes")]
+    pub(crate) extra_config: Option<PathBuf>,
     /// Accepted for existing scripts. Nodes now read their files from /etc/sojourn with and without systemd.
     #[arg(long = "without-systemd", hide = true)]
     _without_systemd: bool,
+}
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct PrepareHttpArgs {
+    /// Serve the HTTP port on all nodes, and generate a first API key.
+    #[arg(long = "http")]
+    is_enabled: bool,
+    /// Listen address of the HTTP port (port 7301 on all interfaces by default); implies --http.
+    #[arg(long = "http-listen", value_name = "ADDRESS")]
+    pub(crate) listen: Option<String>,
+}
+
+impl PrepareHttpArgs {
+    pub(crate) fn is_requested(&self) -> bool {
+        self.is_enabled || self.listen.is_some()
+    }
 }

@@ -13,6 +13,7 @@ use sojourn_toolkit::cluster::{
     REDIS_PASSWORD_VARIABLE, StandaloneNode,
 };
 use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::extra_config;
 use sojourn_toolkit::output::Output;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -50,7 +51,7 @@ pub(crate) async fn run(data_dir: &Path, mut args: UpArgs, output: &Output) -> R
         args.redis_port.or_else(|| default_base_port_if_available(&spec, REDIS_PORT_DEFAULT));
     spec.api_base_port = args.api_port.or_else(|| default_base_port_if_available(&spec, API_PORT_DEFAULT));
     if let Some(path) = &args.extra_config {
-        spec.extra_config = read_extra_config(path)?;
+        spec.extra_config = extra_config::read(path)?;
     }
     if args.standalone {
         return run_standalone(spec, args.all_interfaces, output);
@@ -69,12 +70,6 @@ pub(crate) async fn run(data_dir: &Path, mut args: UpArgs, output: &Output) -> R
     // Ignore the error: the socket may already be gone.
     let _ = std::fs::remove_file(&cluster.cluster_state().control_socket);
     outcome
-}
-
-fn read_extra_config(path: &Path) -> Result<toml::Table, CliError> {
-    let text = sojourn_files::text::read(path)
-        .map_err(|error| CliError::from_file_error("cannot read", path, error))?;
-    text.parse().map_err(|error| CliError::Usage(format!("{} is not valid TOML: {error}", path.display())))
 }
 
 /// Replaces this process with the only node of `spec`. Returns only on failure.

@@ -10,9 +10,9 @@ use sojourn_toolkit::host;
 use sojourn_toolkit::private_files::{create_private_dir, read_or_create_secret, write_private_file};
 use time::{Duration, OffsetDateTime};
 
-use super::node_config::render_node_config;
+use super::node_config::{render_http_sections, render_node_config};
 use super::options::NodeOptions;
-use super::{ClusterSpec, NodeSpec};
+use super::{Changes, ClusterSpec, NodeSpec, api_key};
 use crate::args::PrepareClusterFilesArgs;
 
 /// The names of the clients that get a certificate. `operator` is separate because nodes reserve connections
@@ -48,15 +48,23 @@ impl ClusterFilesOutputDir {
         cluster.map(Some).map_err(|error| CliError::Other(format!("{}: {error}", path.display())))
     }
 
-    /// Writes the files for the `added` nodes, and any missing client certificates. With `--renew`, also
+    /// Writes the files for the changed nodes, and any missing client certificates. With `--renew`, also
     /// reissues the certificates of all existing nodes and clients.
     pub(super) fn write_cluster_files(
         &self,
         cluster: &ClusterSpec,
-        added: &[NodeSpec],
+        changes: &Changes,
         options: &NodeOptions,
         args: &PrepareClusterFilesArgs,
     ) -> Result<(), CliError> {
+        let Changes { added, http_enabled } = changes;
+        let configs: Vec<String> =
+            added.iter().map(|node| render_node_config(cluster, node, options)).collect::<Result<_, _>>()?;
+        let needs_api_keys: Vec<&NodeSpec> =
+            added.iter().chain(http_enabled).filter(|node| node.http_port.is_some()).collect();
+        if !needs_api_keys.is_empty() {
+            api_key::check_copies(&self.dir, &cluster.nodes)?;
+        }
         create_private_dir(&self.dir)?;
         let ca = self.load_or_create_ca(&cluster.cluster_id)?;
         let validity = validity_period_from_now(args.days)?;
@@ -67,7 +75,7 @@ impl ClusterFilesOutputDir {
             .then(|| read_or_create_secret(&self.dir.join("authority/redis-password")))
             .transpose()?;
         for node in cluster.nodes.iter().filter(|node| args.renew || added.contains(node)) {
-            let dir = self.dir.join("nodes").join(&node.name);
+            let dir = node.directory(&self.dir);
             create_private_dir(&dir.join("tls"))?;
             let mut hosts = vec![node.host()];
             hosts.extend(
@@ -76,19 +84,24 @@ impl ClusterFilesOutputDir {
             let pair = ca.issue_node_cert(&cluster.cluster_id, &node.region, &node.name, &hosts, validity)?;
             pair.write_pem_files(&dir.join("tls/node.pem"), &dir.join("tls/node.key"))?;
             write_private_file(&dir.join("tls/ca.pem"), ca.cert_pem())?;
-            // A renewal replaces only the certificates, so that edits to a node's configuration are
-            // preserved.
-            if added.contains(node) {
-                write_private_file(&dir.join("cluster.key"), &key)?;
-                write_private_file(&dir.join("console-password"), &password)?;
-                if let Some(redis_password) = &redis_password {
-                    write_private_file(&dir.join("redis-password"), redis_password)?;
-                }
-                write_non_secret_file(
-                    &dir.join("sojournd.toml"),
-                    &render_node_config(cluster, node, options),
-                )?;
+        }
+        for (node, config) in added.iter().zip(&configs) {
+            let dir = node.directory(&self.dir);
+            write_private_file(&dir.join("cluster.key"), &key)?;
+            write_private_file(&dir.join("console-password"), &password)?;
+            if let Some(redis_password) = &redis_password {
+                write_private_file(&dir.join("redis-password"), redis_password)?;
             }
+            write_non_secret_file(&dir.join("sojournd.toml"), config)?;
+        }
+        // An existing node gets only the new sections, because its configuration may have been edited on its server.
+        for node in http_enabled {
+            let dir = node.directory(&self.dir);
+            create_private_dir(&dir)?;
+            write_non_secret_file(
+                &dir.join("http.toml"),
+                &render_http_sections(node, options).unwrap_or_default(),
+            )?;
         }
         for client in CLIENT_CERTIFICATE_NAMES {
             let dir = self.dir.join("clients").join(client);
@@ -103,6 +116,9 @@ impl ClusterFilesOutputDir {
         if let Some(redis_password) = &redis_password {
             write_private_file(&self.dir.join("clients/application/redis-password"), redis_password)?;
         }
+        for node in needs_api_keys {
+            api_key::install_keys_file(&self.dir, node)?;
+        }
         // Write `cluster.toml` last, so that repeating an interrupted run writes all of its files again.
         let text = toml::to_string(cluster).map_err(|error| CliError::Other(error.to_string()))?;
         write_private_file(&self.dir.join("cluster.toml"), &text)
@@ -111,7 +127,7 @@ impl ClusterFilesOutputDir {
     /// Returns whether a node's configuration, as an earlier release generated it, refers to systemd's copy of
     /// the certificate. systemd updates that copy only when it starts the service.
     pub(super) fn uses_systemd_credentials(&self, node: &NodeSpec) -> bool {
-        let config = fs::read_to_string(self.dir.join("nodes").join(&node.name).join("sojournd.toml"));
+        let config = fs::read_to_string(node.directory(&self.dir).join("sojournd.toml"));
         config.is_ok_and(|text| text.contains("/run/credentials/sojournd.service/node.pem"))
     }
 

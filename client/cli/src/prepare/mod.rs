@@ -1,15 +1,17 @@
 //! The `sojourn prepare` command, which generates the configuration, certificates and keys for a self-hosted
 //! cluster.
 
+mod api_key;
 mod files;
+mod instructions;
 mod node_config;
 mod options;
 
 use std::fs;
 use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use sojourn_net::{check_address, split_address};
 use sojourn_node::security::identity::is_valid_name;
 use sojourn_toolkit::error::CliError;
@@ -49,6 +51,17 @@ struct NodeSpec {
     /// `None` if the node's generated configuration does not enable the Redis port.
     #[serde(skip_serializing_if = "Option::is_none")]
     redis_port: Option<u16>,
+    /// `None` if no settings for the HTTP port were generated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    http_port: Option<u16>,
+}
+
+/// The nodes that one run generates settings for.
+#[derive(Debug)]
+struct Changes {
+    added: Vec<NodeSpec>,
+    /// The existing nodes that get an HTTP port.
+    http_enabled: Vec<NodeSpec>,
 }
 
 impl NodeSpec {
@@ -63,7 +76,17 @@ impl NodeSpec {
         let has_port = split_address(host).is_some();
         let address = if has_port { host.to_owned() } else { format!("{host}:{NODE_PORT_DEFAULT}") };
         check_address(&address).map_err(|allowed| format!("invalid host {host:?}; allowed: {allowed}"))?;
-        Ok(Self { name: name.to_owned(), region: region.to_owned(), address, redis_port: None })
+        Ok(Self {
+            name: name.to_owned(),
+            region: region.to_owned(),
+            address,
+            redis_port: None,
+            http_port: None,
+        })
+    }
+
+    fn directory(&self, cluster_dir: &Path) -> PathBuf {
+        cluster_dir.join("nodes").join(&self.name)
     }
 
     fn host(&self) -> &str {
@@ -94,8 +117,8 @@ impl ClusterSpec {
             .collect()
     }
 
-    /// Adds `nodes`, and returns them with their Redis ports assigned.
-    fn add_nodes(&mut self, nodes: &[NodeSpec], options: &NodeOptions) -> Result<Vec<NodeSpec>, String> {
+    /// Adds `nodes`, and assigns their ports. If `options` enable HTTP, every node gets a port for it.
+    fn add_nodes(&mut self, nodes: &[NodeSpec], options: &NodeOptions) -> Result<Changes, String> {
         let first_added = self.nodes.len();
         for node in nodes {
             if let Some(existing) = self.nodes.iter().find(|existing| existing.name == node.name) {
@@ -105,22 +128,42 @@ impl ClusterSpec {
         }
         if let Some(first_port) = options.first_redis_port() {
             for index in first_added..self.nodes.len() {
-                let port = self.free_port(&self.nodes[index], first_port, options)?;
+                let port = self.free_port(&self.nodes[index], first_port, "--redis-listen", options)?;
                 self.nodes[index].redis_port = Some(port);
             }
         }
-        Ok(self.nodes[first_added..].to_vec())
+        let mut http_enabled = Vec::new();
+        if let Some(first_port) = options.first_http_port() {
+            for index in 0..self.nodes.len() {
+                if self.nodes[index].http_port.is_some() {
+                    continue;
+                }
+                let port = self.free_port(&self.nodes[index], first_port, "--http-listen", options)?;
+                self.nodes[index].http_port = Some(port);
+                if index < first_added {
+                    http_enabled.push(self.nodes[index].clone());
+                }
+            }
+        }
+        Ok(Changes { added: self.nodes[first_added..].to_vec(), http_enabled })
     }
 
     /// Returns the lowest port from `first_port` upward that no node uses on the host of `node`.
-    fn free_port(&self, node: &NodeSpec, first_port: u16, options: &NodeOptions) -> Result<u16, String> {
+    fn free_port(
+        &self,
+        node: &NodeSpec,
+        first_port: u16,
+        flag: &str,
+        options: &NodeOptions,
+    ) -> Result<u16, String> {
         let neighbors = self.nodes.iter().filter(|other| other.shares_host_with(node));
-        let mut used: Vec<_> =
-            neighbors.flat_map(|other| [port_of(&other.address), other.redis_port]).collect();
+        let mut used: Vec<_> = neighbors
+            .flat_map(|other| [port_of(&other.address), other.redis_port, other.http_port])
+            .collect();
         used.push(port_of(options.operations_listen()));
-        (first_port..=u16::MAX).find(|port| !used.contains(&Some(*port))).ok_or_else(|| {
-            format!("no Redis port is free for node {}; lower the port in --redis-listen", node.name)
-        })
+        (first_port..=u16::MAX)
+            .find(|port| !used.contains(&Some(*port)))
+            .ok_or_else(|| format!("no port is free for node {}; lower the port in {flag}", node.name))
     }
 }
 
@@ -140,10 +183,11 @@ pub(crate) fn run(args: &PrepareClusterFilesArgs, output: &Output) -> Result<(),
     let existing = cluster_dir.read_cluster_spec()?;
     let defaults =
         existing.as_ref().map_or_else(NodeOptions::for_new_cluster, |cluster| cluster.options.clone());
-    let options = defaults.with_arguments(args).map_err(CliError::Usage)?;
-    if nodes.is_empty() && !(args.renew && existing.is_some()) {
+    let options = defaults.with_arguments(args)?;
+    let changes_existing_nodes = args.renew || args.http.is_requested();
+    if nodes.is_empty() && !(changes_existing_nodes && existing.is_some()) {
         let message = if existing.is_some() {
-            "specify a node to add, or use --renew"
+            "specify a node to add, or use --renew or --http"
         } else {
             "specify the cluster's nodes, each as REGION/NAME=HOST"
         };
@@ -169,40 +213,15 @@ pub(crate) fn run(args: &PrepareClusterFilesArgs, output: &Output) -> Result<(),
         }
         cluster.certificate_names.push(name.clone());
     }
-    let added = cluster.add_nodes(&nodes, &options).map_err(CliError::Usage)?;
-    cluster_dir.write_cluster_files(&cluster, &added, &options, args)?;
-
-    let dir = args.dir.display();
-    let written = if args.renew { &cluster.nodes } else { &added };
-    for node in written {
-        let name = &node.name;
-        let host = node.host();
-        if added.contains(node) {
-            let redis =
-                node.redis_port.map_or("no Redis port".to_owned(), |port| format!("Redis port {port}"));
-            output.print_line(format!("Copy {dir}/nodes/{name} to /etc/sojourn on {host} ({redis})"));
-        } else {
-            let action = if cluster_dir.uses_systemd_credentials(node) { "restart" } else { "reload" };
-            output.print_line(format!(
-                "Copy {dir}/nodes/{name}/tls to /etc/sojourn/tls on {host}, and {action} sojournd"
-            ));
-        }
+    if cluster.options.http.is_none() {
+        cluster.options.http.clone_from(&options.http);
+    } else if nodes.is_empty() && cluster.options.http != options.http {
+        let message = "the HTTP port is already enabled; change http.listen in each node's sojournd.toml";
+        return Err(CliError::Usage(message.to_owned()));
     }
-    let has_redis = added.iter().any(|node| node.redis_port.is_some());
-    let files = if has_redis { "Redis password and the certificates" } else { "client certificate" };
-    output.print_line(format!("Give your applications the {files} in {dir}/clients/application"));
-    if is_new {
-        output.print_line("");
-        output.print_line("Then start sojournd on each machine, in any order, and run:");
-        output.print_line(format!(
-            "  sojourn context add {id} --ca {dir}/clients/operator/ca.pem --cert {dir}/clients/operator/client.pem \
-             --key {dir}/clients/operator/client.key --endpoints {endpoints}",
-            id = cluster.cluster_id,
-            endpoints = cluster.seed_addresses().join(","),
-        ));
-        output.print_line("  sojourn status");
-    }
-    output.print_json(&json!({ "cluster_id": cluster.cluster_id, "nodes": written }));
+    let changes = cluster.add_nodes(&nodes, &options).map_err(CliError::Usage)?;
+    cluster_dir.write_cluster_files(&cluster, &changes, &options, args)?;
+    instructions::print(&cluster, &changes, args, output);
     Ok(())
 }
 

@@ -1,14 +1,18 @@
 //! The options that shape a node's configuration and certificate.
 
+use std::fmt::Display;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use sojourn_net::{check_address, split_address};
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::extra_config;
 
 use crate::args::PrepareClusterFilesArgs;
 
 const OPERATIONS_LISTEN_DEFAULT: &str = "127.0.0.1:7081";
 const REDIS_PORT_DEFAULT: u16 = 6379;
+const HTTP_PORT_DEFAULT: u16 = 7301;
 
 /// The settings of a generated configuration. The default describes a directory from a release that stored
 /// no options, and did not enable the Redis port.
@@ -17,6 +21,16 @@ pub(super) struct NodeOptions {
     operations_listen: Option<String>,
     /// `None` if the Redis port is disabled.
     pub(super) redis: Option<RedisOptions>,
+    /// `None` if the HTTP port is disabled. That is the default even for a new cluster, because scripts append
+    /// their own `[http]` and `[access]` sections, and TOML allows each section only once.
+    pub(super) http: Option<HttpOptions>,
+    pub(super) extra_config: Option<toml::Table>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct HttpOptions {
+    /// `None` for the default port on all interfaces.
+    pub(super) listen: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -29,22 +43,17 @@ pub(super) struct RedisOptions {
 
 impl NodeOptions {
     pub(super) fn for_new_cluster() -> Self {
-        Self { operations_listen: None, redis: Some(RedisOptions::default()) }
+        Self { redis: Some(RedisOptions::default()), ..Self::default() }
     }
 
     /// Overrides these options with those on the command line.
-    pub(super) fn with_arguments(mut self, args: &PrepareClusterFilesArgs) -> Result<Self, String> {
+    pub(super) fn with_arguments(mut self, args: &PrepareClusterFilesArgs) -> Result<Self, CliError> {
         if let Some(address) = &args.operations_listen {
-            check_address(address)
-                .map_err(|allowed| format!("invalid --operations-listen address; allowed: {allowed}"))?;
+            check_address(address).map_err(|allowed| invalid_address("--operations-listen", allowed))?;
             self.operations_listen = Some(address.clone());
         }
         if let Some(address) = &args.redis_listen {
-            check_address(address)
-                .map_err(|allowed| format!("invalid --redis-listen address; allowed: {allowed}"))?;
-            if port_of(address) == Some(0) {
-                return Err("invalid --redis-listen address; allowed: a port from 1 to 65535".to_owned());
-            }
+            check_client_address("--redis-listen", address)?;
             self.redis.get_or_insert_default().listen = Some(address.clone());
         }
         if args.redis_plaintext {
@@ -52,6 +61,16 @@ impl NodeOptions {
         }
         if args.no_redis {
             self.redis = None;
+        }
+        if args.http.is_requested() {
+            self.http.get_or_insert_default();
+        }
+        if let Some(address) = &args.http.listen {
+            check_client_address("--http-listen", address)?;
+            self.http = Some(HttpOptions { listen: Some(address.clone()) });
+        }
+        if let Some(path) = &args.extra_config {
+            self.extra_config = Some(extra_config::read(path)?);
         }
         Ok(self)
     }
@@ -64,6 +83,23 @@ impl NodeOptions {
     pub(super) fn first_redis_port(&self) -> Option<u16> {
         Some(self.redis.as_ref()?.listen.as_deref().and_then(port_of).unwrap_or(REDIS_PORT_DEFAULT))
     }
+
+    /// Returns the HTTP port of the first node on a host, or `None` if the port is disabled.
+    pub(super) fn first_http_port(&self) -> Option<u16> {
+        Some(self.http.as_ref()?.listen.as_deref().and_then(port_of).unwrap_or(HTTP_PORT_DEFAULT))
+    }
+}
+
+fn check_client_address(flag: &str, address: &str) -> Result<(), CliError> {
+    check_address(address).map_err(|allowed| invalid_address(flag, allowed))?;
+    if port_of(address) == Some(0) {
+        return Err(invalid_address(flag, "a port from 1 to 65535"));
+    }
+    Ok(())
+}
+
+fn invalid_address(flag: &str, allowed: impl Display) -> CliError {
+    CliError::Usage(format!("invalid {flag} address; allowed: {allowed}"))
 }
 
 pub(super) fn port_of(address: &str) -> Option<u16> {

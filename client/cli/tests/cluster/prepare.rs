@@ -7,6 +7,7 @@ use std::process::{Command, Output};
 use sojourn_node::config::Config;
 use sojourn_node::env::Environment;
 use sojourn_node::security::NodeTls;
+use sojourn_toolkit::api_keys;
 
 struct Workstation(tempfile::TempDir);
 
@@ -124,6 +125,69 @@ fn certificate_names_apply_to_added_nodes_and_survive_renewal() {
 }
 
 #[test]
+fn nodes_get_the_same_api_key_and_free_http_ports() {
+    let workstation = Workstation::new();
+    let output = workstation.try_prepare("--http eu/a=localhost:7001 eu/b=localhost:7302 us/c=[2001:db8::1]");
+    let key = workstation.read("clients/application/api-key");
+    assert!(!format!("{output:?}").contains(&key));
+    workstation.prepare("eu/d=localhost:7004 --renew");
+    for (node, listen) in
+        [("a", "0.0.0.0:7301"), ("b", "0.0.0.0:7303"), ("c", "[::]:7301"), ("d", "0.0.0.0:7304")]
+    {
+        let config = workstation.config(node);
+        assert_eq!(config.http.listen, listen);
+        let keys = api_keys::read(&config.access.api_keys_file).unwrap().keys;
+        assert!(keys.len() == 1 && keys[0].matches(&key), "{node}");
+    }
+}
+
+#[test]
+fn http_port_is_added_only_on_request() {
+    let workstation = Workstation::new();
+    workstation.prepare("eu/a=a");
+    workstation.prepare("eu/b=b --renew");
+    assert_eq!(workstation.config("b").http.listen, "");
+    let original = workstation.read("nodes/a/sojournd.toml");
+    workstation.prepare("--http-listen 0.0.0.0:8443");
+    assert_eq!(workstation.read("nodes/a/sojournd.toml"), original);
+    let extended = Config::parse(&(original + &workstation.read("nodes/a/http.toml"))).unwrap();
+    assert_eq!(extended.http.listen, "0.0.0.0:8443");
+    assert_eq!(workstation.try_prepare("--http-listen 0.0.0.0:9443").status.code(), Some(2));
+    workstation.prepare("eu/c=c");
+    assert_eq!(workstation.config("c").http.listen, "0.0.0.0:8443");
+    assert_eq!(workstation.read("nodes/c/api-keys.toml"), workstation.read("nodes/a/api-keys.toml"));
+}
+
+#[test]
+fn added_node_does_not_get_a_revoked_key() {
+    let workstation = Workstation::new();
+    workstation.prepare("--http eu/a=a");
+    let copy = workstation.path("nodes/a/api-keys.toml");
+    api_keys::revoke(&copy, &api_keys::read(&copy).unwrap().keys[0].id).unwrap();
+    assert!(!workstation.try_prepare("eu/b=b").status.success() && !workstation.path("nodes/b").exists());
+    fs::copy(copy, workstation.path("authority/api-keys.toml")).unwrap();
+    workstation.prepare("--http eu/b=b");
+    assert!(api_keys::read(&workstation.path("nodes/b/api-keys.toml")).unwrap().keys.is_empty());
+}
+
+#[test]
+fn extra_config_is_validated_and_inherited() {
+    let workstation = Workstation::new();
+    let file = workstation.0.path().join("extra.toml");
+    let arguments = format!("--http eu/a=a --extra-config {}", file.display());
+    let settings = "api.token_issuer = 'issuer'\n[[http.gateway]]\nname = 'shop'\nnamespace = 'shop'\n";
+    fs::write(&file, settings).unwrap();
+    assert_eq!(workstation.try_prepare(&arguments).status.code(), Some(2));
+    assert!(!workstation.path("authority").exists());
+    fs::write(&file, format!("{settings}cookie = 'sid'\n")).unwrap();
+    workstation.prepare(&arguments);
+    workstation.prepare("eu/b=b");
+    let Config { api, http, .. } = workstation.config("b");
+    assert_eq!((api.token_issuer.as_str(), api.health_listen.as_str()), ("issuer", "127.0.0.1:7081"));
+    assert_eq!(http.gateways[0].cookie, "sid");
+}
+
+#[test]
 fn invalid_options_are_rejected_before_any_file_is_written() {
     let workstation = Workstation::new();
     for arguments in [
@@ -133,6 +197,9 @@ fn invalid_options_are_rejected_before_any_file_is_written() {
         "eu/a=a --certificate-name lb.example:6379",
         "eu/a=a:1 eu/b=a:2 --redis-listen 0.0.0.0:65535",
         "--renew --redis-plaintext",
+        "--http",
+        "eu/a=a --http-listen 0.0.0.0:0",
+        "eu/a=a:1 eu/b=a:2 --http-listen 0.0.0.0:65535",
     ] {
         assert_eq!(workstation.try_prepare(arguments).status.code(), Some(2), "{arguments}");
         assert!(!workstation.path("authority").exists(), "{arguments}");

@@ -15,6 +15,7 @@ use crate::api_keys::{self, LOCAL_KEYS_FILE_NAME};
 use crate::args::shared::ClusterTopologyArgs;
 use crate::dev_ca::TlsDir;
 use crate::error::CliError;
+use crate::extra_config;
 use crate::host;
 use crate::private_files::{create_private_dir, read_or_create_secret, write_private_file};
 use crate::wan::LinkConditions;
@@ -204,7 +205,7 @@ impl LocalClusterSpec {
         let mut config = toml::Table::try_from(self.build_node_config(node, routes)).map_err(|error| {
             CliError::Other(format!("cannot write the configuration of {}: {error}", node.name))
         })?;
-        merge_settings(&mut config, &self.extra_config);
+        extra_config::merge(&mut config, &self.extra_config);
         write_private_file(&path, &config.to_string())?;
         Ok(path)
     }
@@ -280,16 +281,6 @@ impl LocalClusterSpec {
             audit: self.has_access_control.then(|| AuditSection {
                 file: self.dir.join("logs").join(format!("{}.audit.jsonl", node.name)),
             }),
-        }
-    }
-}
-
-/// Adds the settings in `extra` to `config`. Sections are merged, and any other value is replaced.
-fn merge_settings(config: &mut toml::Table, extra: &toml::Table) {
-    for (name, value) in extra {
-        match (config.get_mut(name), value) {
-            (Some(toml::Value::Table(section)), toml::Value::Table(extra)) => merge_settings(section, extra),
-            _ => drop(config.insert(name.clone(), value.clone())),
         }
     }
 }
