@@ -1,4 +1,4 @@
-# Builds a minimal image that contains only the server, the CLI and their shared libraries:
+# Builds a minimal image that contains only the server, the CLI, their shared libraries and the public CAs:
 # docker build -f deploy/container/Dockerfile -t sojourn .
 # Add `--target dev` for the development image, which runs a single node without any configuration.
 FROM rust:1-bookworm AS files
@@ -13,6 +13,7 @@ COPY --from=files --chown=65532:65532 /data /var/lib
 USER 65532:65532
 WORKDIR /var/lib/sojourn
 VOLUME /var/lib/sojourn
+# The HTTP port, 7301, is not listed, so that `docker run --publish-all` opens no new port after an upgrade.
 EXPOSE 6379 7001 7081
 
 # Development mode is a separate image, so a production container can never fall back to it.
