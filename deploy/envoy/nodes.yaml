@@ -1,4 +1,4 @@
-# Balances gRPC connections (port 7000) and Redis connections (port 6379) across the Sojourn nodes in region eu.
+# Balances gRPC (port 7000), Redis (6379) and HTTP (7301) connections across the Sojourn nodes in region eu.
 # The Rust client library discovers nodes itself, and does not need a load balancer. TLS is passed through, so
 # each node's certificate must also include the load balancer's host name.
 static_resources:
@@ -28,6 +28,18 @@ static_resources:
                 max_connect_attempts: 3
                 # Pooled connections can be idle for hours.
                 idle_timeout: 86400s
+    # JSON and gRPC with an API key, gateway checks and OIDC logouts.
+    - name: http
+      address: {socket_address: {address: 0.0.0.0, port_value: 7301}}
+      filter_chains:
+        - filters:
+            # Use the TCP proxy. The client packages fail over safely only if `100 Continue` comes from the node itself.
+            - name: envoy.filters.network.tcp_proxy
+              typed_config:
+                "@type": type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+                stat_prefix: http_api
+                cluster: http
+                max_connect_attempts: 3
   clusters:
     - name: nodes
       # Re-resolve DNS names, because node addresses can change.
@@ -97,4 +109,39 @@ static_resources:
             lb_endpoints:
               - endpoint:
                   address: {socket_address: {address: us-1.example, port_value: 6379}}
+                  health_check_config: {port_value: 7081}
+    # The same nodes and settings as above, with the HTTP port.
+    - name: http
+      type: STRICT_DNS
+      connect_timeout: 3s
+      health_checks:
+        - http_health_check: {path: /readyz}
+          interval: 1s
+          no_traffic_interval: 1s
+          timeout: 1s
+          unhealthy_threshold: 2
+          healthy_threshold: 2
+      close_connections_on_host_health_failure: true
+      common_lb_config: {healthy_panic_threshold: {value: 0}}
+      # Eject a node after one failed connection, which Envoy counts as a 5xx, until it passes a health check. The client
+      # packages would use up their retries before health checks alone had moved them to another region.
+      outlier_detection: {consecutive_5xx: 1, max_ejection_percent: 100}
+      load_assignment:
+        cluster_name: http
+        policy: {overprovisioning_factor: 300}
+        endpoints:
+          - lb_endpoints:
+              - endpoint:
+                  address: {socket_address: {address: eu-1.example, port_value: 7301}}
+                  health_check_config: {port_value: 7081}
+              - endpoint:
+                  address: {socket_address: {address: eu-2.example, port_value: 7301}}
+                  health_check_config: {port_value: 7081}
+              - endpoint:
+                  address: {socket_address: {address: eu-3.example, port_value: 7301}}
+                  health_check_config: {port_value: 7081}
+          - priority: 1
+            lb_endpoints:
+              - endpoint:
+                  address: {socket_address: {address: us-1.example, port_value: 7301}}
                   health_check_config: {port_value: 7081}

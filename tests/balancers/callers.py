@@ -1,14 +1,19 @@
 """Clients that send requests through a load balancer until they are stopped."""
 
+import json
 import re
 import threading
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+from subprocess import PIPE
 from typing import Any
 
 import grpc
 
 from tests.balancers.shipped import PATIENCE_S
 from tests.support.cluster import Cluster
+from tests.support.polling import wait_until
+from tests.support.processes import exchange_line, running
 from tests.support.protos import CLUSTER, SESSIONS, GrpcClient
 from tests.support.resp import Argument, Client, Error, Reply
 
@@ -111,3 +116,21 @@ class RedisCaller(Caller):
                 return
             self.node = node
             self.calls += 1
+
+
+class HttpLoad:
+    """Runs load.mjs, which uses the Node.js package."""
+
+    def __init__(self, stack: ExitStack, script: Path, cluster: Cluster, name: str, port: int) -> None:
+        self.name = name
+        env = {**cluster.environment(), "SOJOURN_URL": f"https://127.0.0.1:{port}", "SOJOURN_API_KEY": cluster.api_key}
+        self.process = stack.enter_context(running("node", script, env=env, stdin=PIPE, stdout=PIPE))
+
+    def rounds(self) -> int:
+        progress = json.loads(exchange_line(self.process))
+        assert not progress["failures"], self.name
+        return int(progress["rounds"])
+
+    def wait_for_progress(self) -> None:
+        before = self.rounds()
+        wait_until(f"{self.name} continues", lambda: self.rounds() > before + 5, timeout=PATIENCE_S)

@@ -14,6 +14,7 @@ PATIENCE_S = 30
 # The ports on which the shipped load balancers listen.
 GRPC_PORT = "7000"
 REDIS_PORT = "6379"
+API_PORT = "7301"
 HTTP_PORT = "8080"
 
 
@@ -52,12 +53,12 @@ def configure(shipped: Path, ports: dict[str, dict[str, int]], listen: dict[str,
         if name := found["name"]:
             of_server = ports[name]
             return "127.0.0.1"
-        # The Redis port is both a listener and a server port. A server's port follows its name on the same line.
+        # A port can be both a listener and a server port. A server's port follows its name on the same line.
         line = found.string[: found.start()].rpartition("\n")[2]
         is_listener = found["port"] in listen and ".example" not in line
         return str((listen if is_listener else of_server)[found["port"]])
 
-    pattern = r"(?P<name>\w+-\d)\.example|\b(?P<port>7000|8080|7001|7081|3000|6379)\b"
+    pattern = r"(?P<name>\w+-\d)\.example|\b(?P<port>7000|8080|7001|7081|3000|6379|7301)\b"
     # Listen only on loopback, because this cluster's Redis port has no password.
     text = re.sub(pattern, replace, shipped.read_text()).replace("0.0.0.0", "127.0.0.1")
     text = re.sub(r"\b(bind|listen) :?(?=\d)", r"\1 127.0.0.1:", text)
@@ -68,7 +69,7 @@ def configure(shipped: Path, ports: dict[str, dict[str, int]], listen: dict[str,
 
 def start_balancer(stack: ExitStack, file: str, ports: dict[str, dict[str, int]], directory: Path) -> dict[str, int]:
     """Runs a load balancer in front of these servers. Returns the actual port of each shipped listener."""
-    listeners = [HTTP_PORT] if "applications" in file else [GRPC_PORT, REDIS_PORT]
+    listeners = [HTTP_PORT] if "applications" in file else [GRPC_PORT, REDIS_PORT, API_PORT]
     listen = {listener: reserve_ports() for listener in listeners}
     config = configure(ROOT / "deploy" / file, ports, listen, directory)
     stack.enter_context(running_proxy(file.split("/")[0], config, *listen.values()))

@@ -41,3 +41,9 @@ def pack_release(commit: str) -> Path:
         pack(directory / PACKAGE).rename(directory / "package.tgz")
 
     return tools.cached("node-package", commit, install) / "package.tgz"
+
+
+def install_package(application: Path) -> Path:
+    """Installs the checkout's package in an application's directory, and returns that directory."""
+    tools.npm_install(application, pack(copy_sources(application / "checkout")))
+    return application
