@@ -18,7 +18,7 @@ import pytest
 import yaml
 
 from tests.manifests.schemas import Object, check_schema
-from tests.support import ROOT, tools
+from tests.support import ROOT, pages, tools
 from tests.support.cluster import Cluster
 from tests.support.processes import run, run_combined
 from tests.support.web import fetch
@@ -57,10 +57,15 @@ def source(tmp_path):
 
 
 @pytest.fixture
-def objects(kubectl, source):
-    """Region eu with all optional components, added as docs/deploy/kubernetes.md describes."""
+def objects(kubectl, source, binaries, tmp_path):
+    """Region eu with all optional components, added as docs/deploy/kustomize.md describes."""
+    (create_key,) = pages.blocks("docs/deploy/kustomize.md", "sh", "Enable the HTTP port")
+    run("sh", "-ec", create_key.replace("deploy/kubernetes", str(source)))
+    shutil.copy(source / "http/api-keys.toml", tmp_path)
+    with (source / "http/settings.yaml").open("a") as settings:
+        settings.write('    [[http.gateway]]\n    name = "shop"\n    namespace = "shop"\n    cookie = "sid"\n')
     overlay = source / "eu/kustomization.yaml"
-    overlay.write_text(overlay.read_text() + "  - ../redis\n  - ../monitoring\n  - ../autoscaling\n")
+    overlay.write_text(overlay.read_text() + "  - ../http\n  - ../redis\n  - ../monitoring\n  - ../autoscaling\n")
     return render(kubectl, source, "eu")
 
 
@@ -117,7 +122,7 @@ def check_configuration(region: str, objects: list[Object], built: Path, folder:
     run(*new, "-addext", "extendedKeyUsage=serverAuth,clientAuth", cwd=folder)
 
     text = next(it["data"]["sojournd.toml"] for it in objects if "sojournd.toml" in it.get("data", {}))
-    text = re.sub("/run/(certificate|cluster-key|redis)", str(folder), text)
+    text = re.sub("/run/(certificate|cluster-key|redis|http)", str(folder), text)
     # Nobody's DNS has the seeds.
     text = re.sub(r"\w+-0\.\w+\.sojourn\.example", "127.0.0.1", text)
     (folder / "sojournd.toml").write_text(text)
@@ -144,15 +149,20 @@ def test_autoscaler_owns_the_replica_count(objects):
     assert of_kind("ScaledObject", objects)["spec"]["scaleTargetRef"]["name"] == "eu"
 
 
-def test_redis_component(objects: list[Object]) -> None:
-    """The Redis port is configured, exposed and admitted, and its password is mounted."""
+def test_base_has_no_http_port(kubectl: str, source: Path) -> None:
+    assert not re.search(r"\b7301\b", str(render(kubectl, source, "eu")))
+
+
+@pytest.mark.parametrize(("name", "port", "file"), [("redis", 6379, "redis-password"), ("http", 7301, "api-keys.toml")])
+def test_port_component(objects: list[Object], name: str, port: int, file: str) -> None:
+    """The port is configured, exposed and admitted, and its credentials are mounted."""
     text = next(it["data"]["sojournd.toml"] for it in objects if "sojournd.toml" in it.get("data", {}))
-    assert tomllib.loads(text)["redis"]["listen"] == "0.0.0.0:6379", text
+    assert tomllib.loads(text)[name]["listen"] == f"0.0.0.0:{port}", text
     service = of_kind("Service", [it for it in objects if it["metadata"]["name"] == "sojourn"])
-    assert 6379 in [port["port"] for port in service["spec"]["ports"]], service
-    assert [{"port": 6379}] in [rule["ports"] for rule in of_kind("NetworkPolicy", objects)["spec"]["ingress"]]
-    password = of_kind("Secret", [it for it in objects if "redis-password" in it.get("data", {})])
-    volume = {"name": "redis", "secret": {"secretName": password["metadata"]["name"]}}
+    assert port in [it["port"] for it in service["spec"]["ports"]], service
+    assert [{"port": port}] in [rule["ports"] for rule in of_kind("NetworkPolicy", objects)["spec"]["ingress"]]
+    secret = of_kind("Secret", [it for it in objects if file in it.get("data", {})])
+    volume = {"name": name, "secret": {"secretName": secret["metadata"]["name"]}}
     assert volume in of_kind("StatefulSet", objects)["spec"]["template"]["spec"]["volumes"]
 
 
