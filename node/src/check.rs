@@ -12,12 +12,13 @@ use sojourn_base::env::Environment;
 use sojourn_base::security::{ClusterKey, NodeTls};
 use sojourn_base::telemetry::LoggingHandle;
 use sojourn_base::transport::TlsChannels;
-use sojourn_config::Config;
+use sojourn_config::{Config, ConfigExtensions};
 use sojourn_http::HttpPortFiles;
 use sojourn_membership::{MembershipError, fetch_key_fingerprints};
 use sojourn_service::access::Grants;
 
 use crate::file_permissions::visit_data_files;
+use crate::http_server::OperationsTls;
 use crate::run_error::RunError;
 
 /// How long to wait for a response from a seed node, which is an existing node that is contacted to join the
@@ -40,6 +41,7 @@ pub(crate) enum Permissions {
 /// Returns every problem that was found, with advice on how to fix it.
 pub(crate) async fn check_node_setup(
     config: &Config,
+    extensions: &ConfigExtensions,
     permissions: Permissions,
     report: impl Fn(String),
 ) -> Result<(), RunError> {
@@ -96,6 +98,9 @@ pub(crate) async fn check_node_setup(
         Err(error) => problems.push(error.to_string()),
     }
     problems.extend(tls.as_ref().err().map(ToString::to_string));
+    if extensions.api.has_own_certificate() {
+        problems.extend(OperationsTls::load(config, &extensions.api).err().map(|error| error.to_string()));
+    }
     let unwritable = find_unwritable_paths(config);
     match permissions {
         Permissions::Service => problems.extend(unwritable.into_iter().chain(find_unusable_ports(config))),

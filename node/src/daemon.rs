@@ -20,14 +20,17 @@ use tokio::sync::Notify;
 
 use crate::check::Permissions;
 use crate::file_permissions::{self, PermissionsError};
+use crate::http_server::OperationsTls;
 use crate::memory_budget::MemoryBudget;
 use crate::recover::recover_from_lost_raft_majority;
-use crate::run::{ProcessContext, run_with_memory_budget};
+use crate::run::{DaemonResources, ProcessContext, run_with_resources};
 use crate::run_error::RunError;
 use crate::supervisor::SystemdNotifier;
 use crate::systemd_unit::{SystemdUnit, UnitError};
 use crate::workers::supervise_workers;
-use crate::{check, console, disk_watch, http_server, open_files, probes, supervisor, token_endpoints};
+use crate::{
+    check, console, disk_watch, health_check, http_server, open_files, probes, supervisor, token_endpoints,
+};
 
 /// How long the store may take to open before the process starts to respond to probes and signals.
 const SLOW_OPEN_DURATION: Duration = Duration::from_secs(1);
@@ -169,12 +172,13 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
     let ExtendedConfig { base: mut config, extensions } = ExtendedConfig::read(path)?;
     if arguments.health {
         return build_runtime()?
-            .block_on(probes::check_node_ready(&config.api.health_listen))
+            .block_on(health_check::check_node_ready(&config.api.health_listen, extensions.api.uses_tls()))
             .map_err(RunError::Health);
     }
     if arguments.check {
         let permissions = if arguments.inside_unit { Permissions::Service } else { Permissions::Caller };
-        let check = check::check_node_setup(&config, permissions, |message| println!("{message}"));
+        let check =
+            check::check_node_setup(&config, &extensions, permissions, |message| println!("{message}"));
         build_runtime()?.block_on(check)?;
         println!("{} is valid", path.display());
         return Ok(());
@@ -211,7 +215,9 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
             println!("{}", recover_from_lost_raft_majority(&config, &env, store, &arguments.lost).await?);
             return Ok(());
         }
-        let Some(store) = open_store_or_stop(&config, &process, &env, shutdown.clone()).await? else {
+        let tls = OperationsTls::load(&config, &extensions.api)?;
+        let Some(store) = open_store_or_stop(&config, tls.as_ref(), &process, &env, shutdown.clone()).await?
+        else {
             return Ok(());
         };
         open_files::fit_connections_to_open_file_limit(&mut config);
@@ -225,15 +231,12 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
         let routes = build_operations_http_router(&config, &process, &env)?;
         let spawn = env.spawn.clone();
         let config = ExtendedConfig { base: config, extensions };
+        let resources = DaemonResources {
+            memory_budget: Some(memory_budget),
+            operations_certificate: tls.as_ref().map(|tls| tls.certificate.clone()),
+        };
         let run_node = async {
-            let run = run_with_memory_budget(
-                &process,
-                Some(memory_budget),
-                config,
-                env,
-                store.clone(),
-                shutdown.clone(),
-            );
+            let run = run_with_resources(&process, resources, config, env, store.clone(), shutdown.clone());
             match run.await {
                 // Raft and the startup give up at a disk error, from which a restart recovers.
                 Err(error) if store.check_health().is_err() => tracing::error!(%error, "the node has failed"),
@@ -243,9 +246,10 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
             shutdown.await;
             Ok(())
         };
+        let serve = http_server::serve_http(&address, connections_max, tls.as_ref(), routes, &spawn);
         tokio::select! {
             node_result = run_node => node_result,
-            served = http_server::serve_http(&address, connections_max, routes, &spawn), if !address.is_empty() => {
+            served = serve, if !address.is_empty() => {
                 let detail = served.err().map_or_else(String::new, |error| error.to_string());
                 Err(RunError::Health(format!("cannot listen on {address} (api.health_listen): {detail}")))
             }
@@ -264,7 +268,7 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
     }
 }
 
-/// Builds the router for the plain HTTP operations port, which serves health probes, metrics, the token
+/// Builds the router for the operations port, which serves health probes, metrics, the token
 /// endpoints and the web console.
 fn build_operations_http_router(
     config: &Config,
@@ -297,6 +301,7 @@ fn build_runtime() -> Result<Runtime, RunError> {
 /// alive. Returns `None` after a shutdown request, which is safe because both recover from any interruption.
 async fn open_store_or_stop(
     config: &Config,
+    tls: Option<&OperationsTls>,
     process: &ProcessContext,
     env: &Environment,
     shutdown: impl Future<Output = ()>,
@@ -325,6 +330,7 @@ async fn open_store_or_stop(
             let _ = http_server::serve_http(
                 &config.api.health_listen,
                 config.api.http_connections_max,
+                tls,
                 routes,
                 &env.spawn,
             )

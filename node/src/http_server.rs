@@ -1,5 +1,5 @@
-//! The HTTP server for the operations port. Connections are unauthenticated, so their number, request sizes
-//! and idle time are limited.
+//! The HTTP server for the operations port. Connections are unauthenticated, so their number, handshakes,
+//! request sizes and idle time are limited.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{ConnectInfo, DefaultBodyLimit};
-use axum::http::{Request, StatusCode};
+use axum::http::{HeaderValue, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures::FutureExt;
 use hyper::body::Incoming;
@@ -16,10 +16,14 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use sojourn_base::env::{Connection, Spawn};
+use sojourn_base::security::ServerCertificate;
 use sojourn_base::transport::{ConnectionSlot, LogoutTasks, LruConnectionSlots, WriteTimeoutStream};
+use sojourn_config::{ApiExtensions, Config};
 use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt;
 
+use crate::run_error::RunError;
 use crate::token_endpoints::REVOKE_PATH;
 
 /// How long a connection may take to send the headers of its next request.
@@ -35,6 +39,36 @@ const REQUEST_BODY_BYTES_MAX: usize = 32 << 10;
 /// How long to wait before trying again after accepting a connection has failed.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
+/// The TLS settings of the operations port.
+#[derive(Clone)]
+pub(crate) struct OperationsTls {
+    pub(crate) certificate: Arc<ServerCertificate>,
+    handshake_timeout: Duration,
+}
+
+impl OperationsTls {
+    /// Loads the port's certificate. Returns `None` if the port is disabled or does not use TLS.
+    pub(crate) fn load(config: &Config, api: &ApiExtensions) -> Result<Option<Self>, RunError> {
+        if config.api.health_listen.is_empty() || !api.uses_tls() {
+            return Ok(None);
+        }
+        let certificate = if api.has_own_certificate() {
+            ServerCertificate::load(&api.health_cert_file, &api.health_key_file)
+                .map_err(|error| RunError::Health(format!("api.health_cert_file: {error}")))?
+        } else {
+            // The port serves probes while the database opens, which is before the node loads its certificate.
+            ServerCertificate::load(&config.tls.cert_file, &config.tls.key_file)?
+        };
+        let handshake_timeout = Duration::from_millis(config.transport.handshake_timeout_ms);
+        Ok(Some(Self { certificate: Arc::new(certificate), handshake_timeout }))
+    }
+
+    async fn accept(&self, stream: Box<dyn Connection>) -> io::Result<Box<dyn Connection>> {
+        let handshake = TlsAcceptor::from(self.certificate.server_config()).accept(stream);
+        Ok(Box::new(tokio::time::timeout(self.handshake_timeout, handshake).await??))
+    }
+}
+
 /// Serves `routes` on `address` until the process exits.
 ///
 /// # Errors
@@ -42,6 +76,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 pub(crate) async fn serve_http(
     address: &str,
     connections_max: usize,
+    tls: Option<&OperationsTls>,
     routes: Router,
     spawn: &Arc<dyn Spawn>,
 ) -> io::Result<()> {
@@ -55,7 +90,8 @@ pub(crate) async fn serve_http(
                 // At the limit, this evicts the connection that has been idle longest, so idle connections
                 // cannot lock out health probes.
                 let slot = slots.acquire().await;
-                let connection = serve_connection(stream, from, slot, routes.clone(), logouts.clone());
+                let connection =
+                    serve_connection(stream, from, slot, tls.cloned(), routes.clone(), logouts.clone());
                 spawn.spawn("http.connection", Box::pin(connection));
             }
             Err(error) => {
@@ -70,12 +106,29 @@ async fn serve_connection(
     stream: impl Connection,
     from: SocketAddr,
     slot: ConnectionSlot,
+    tls: Option<OperationsTls>,
     routes: Router,
     logouts: LogoutTasks,
 ) {
+    let mut stream: Box<dyn Connection> = Box::new(WriteTimeoutStream::new(stream, WRITE_TIMEOUT));
+    if let Some(tls) = &tls {
+        stream = match slot.eviction_token.run_until_cancelled(tls.accept(stream)).await {
+            Some(Ok(stream)) => stream,
+            Some(Err(error)) => {
+                tracing::debug!(%from, %error, "TLS handshake on the operations port failed");
+                return;
+            }
+            None => return,
+        };
+    }
     let service = service_fn(|mut request: Request<Incoming>| {
         slot.mark_active();
         request.extensions_mut().insert(ConnectInfo(from));
+        if tls.is_some() {
+            // The console reads the browser's scheme from this header. A proxy's value takes precedence, because
+            // the browser may have reached the proxy without TLS.
+            request.headers_mut().entry("x-forwarded-proto").or_insert(HeaderValue::from_static("https"));
+        }
         let path = request.uri().path();
         let is_logout = path == REVOKE_PATH || crate::console::LOGOUT_PATHS.contains(&path);
         let response = handle_request(routes.clone(), request).boxed();
@@ -85,7 +138,7 @@ async fn serve_connection(
         .timer(TokioTimer::new())
         .header_read_timeout(REQUEST_HEADER_TIMEOUT)
         .max_buf_size(REQUEST_HEADER_BYTES_MAX)
-        .serve_connection(TokioIo::new(WriteTimeoutStream::new(stream, WRITE_TIMEOUT)), service);
+        .serve_connection(TokioIo::new(stream), service);
     if let Some(Err(error)) = slot.eviction_token.run_until_cancelled(connection).await {
         tracing::debug!(%from, %error, "HTTP connection failed");
     }
@@ -130,6 +183,7 @@ mod tests {
                 server,
                 ([127, 0, 0, 1], 1).into(),
                 LruConnectionSlots::new(1).acquire().await,
+                None,
                 routes,
                 LogoutTasks::new(Arc::new(TokioSpawn)),
             );

@@ -18,6 +18,7 @@ pub mod console;
 pub mod daemon;
 mod disk_watch;
 mod file_permissions;
+mod health_check;
 mod http_port;
 mod http_server;
 mod memory_budget;

@@ -1,4 +1,4 @@
-//! The plain HTTP endpoints for health probes, Prometheus metrics and the public keys of access tokens. They
+//! The HTTP endpoints for health probes, Prometheus metrics and the public keys of access tokens. They
 //! require no client certificate.
 
 use std::net::SocketAddr;
@@ -6,25 +6,19 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Body;
 use axum::extract::ConnectInfo;
-use axum::http::header::{CONTENT_TYPE, HOST};
-use axum::http::{HeaderMap, Request, StatusCode, Uri};
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use hyper_util::rt::TokioIo;
 use sojourn_base::env::Clock;
 use sojourn_base::telemetry::Readiness;
 use sojourn_files::quantity::parse_duration;
 use sojourn_grpc::Metrics;
 use sojourn_model::tokens::TokenIssuer;
 use sojourn_replication::PeerWaitReason;
-use tokio::net::TcpStream;
 
 use crate::token_endpoints;
-
-/// How long `sojournd --health` waits for the node to respond.
-const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The content type of the OpenMetrics text format, which Prometheus scrapes.
 const METRICS_CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -115,34 +109,6 @@ fn describe_wait(is_ready: bool, awaited_peers: Option<Vec<(String, PeerWaitReas
         PeerWaitReason::NotCaughtUp => format!("to catch up with {name}"),
     };
     Some(awaited_peers.into_iter().map(describe).collect::<Vec<_>>().join(", "))
-}
-
-/// Checks that the node at `address` is ready, by requesting its `/readyz` endpoint.
-///
-/// # Errors
-/// Fails if `address` is empty, or if the node is not ready or does not respond.
-pub(crate) async fn check_node_ready(address: &str) -> Result<(), String> {
-    if address.is_empty() {
-        return Err("cannot check the node's health because api.health_listen is not set".to_owned());
-    }
-    let response = tokio::time::timeout(HEALTH_CHECK_TIMEOUT, fetch_readyz_status(address)).await;
-    match response.map_err(|_| format!("{address} did not respond in time"))? {
-        Ok(StatusCode::OK) => Ok(()),
-        Ok(_) => Err(format!("the node at {address} is not ready")),
-        Err(error) => Err(format!("{address} did not respond: {error}")),
-    }
-}
-
-async fn fetch_readyz_status(address: &str) -> Result<StatusCode, Box<dyn std::error::Error + Send + Sync>> {
-    // `address` may be a wildcard such as `0.0.0.0`. Connecting to it reaches the local machine.
-    let stream = TokioIo::new(TcpStream::connect(address).await?);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake::<_, Body>(stream).await?;
-    let request = Request::get("/readyz").header(HOST, address).body(Body::empty())?;
-    // hyper performs I/O only while `connection` is polled, so it must run alongside the request.
-    tokio::select! {
-        response = sender.send_request(request) => Ok(response?.status()),
-        closed = connection => Err(closed.err().map_or_else(|| "the connection was closed".into(), Into::into)),
-    }
 }
 
 async fn serve_metrics(

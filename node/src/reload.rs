@@ -8,7 +8,7 @@ use sojourn_base::env::Environment;
 use sojourn_base::security::{
     CERTIFICATE_EXPIRY_WARNING_DAYS, NodeTls, PasswordStore, ServerCertificate, TlsFiles,
 };
-use sojourn_config::Config;
+use sojourn_config::{Config, ConfigExtensions};
 use sojourn_service::access::{AccessControl, ApiKeyFile, Grants};
 use tokio::sync::Notify;
 use zeroize::Zeroizing;
@@ -26,20 +26,35 @@ pub(crate) struct WatchedFileHashes {
     grants_file_hash: blake3::Hash,
     api_keys_file_hash: blake3::Hash,
     http_certificate_hash: blake3::Hash,
+    operations_certificate_hash: blake3::Hash,
 }
 
 impl WatchedFileHashes {
     /// Hashes the files that `config` names. Call this before loading the files, so
     /// that a change between hashing and loading is not missed: the next poll sees a different hash and
     /// reloads the file.
-    pub(crate) fn from_config(config: &Config) -> Self {
+    pub(crate) fn from_config(config: &Config, extensions: &ConfigExtensions) -> Self {
         let TlsFiles { cert_file, key_file, ca_file, crl_file } = &config.tls;
         Self {
             tls_files_hash: hash_files([cert_file, key_file, ca_file].into_iter().chain(crl_file)),
             grants_file_hash: hash_files([&config.access.grants_file]),
             api_keys_file_hash: hash_files([&config.access.api_keys_file]),
             http_certificate_hash: hash_files([&config.http.cert_file, &config.http.key_file]),
+            operations_certificate_hash: hash_files([
+                &extensions.api.health_cert_file,
+                &extensions.api.health_key_file,
+            ]),
         }
+    }
+}
+
+fn reload_certificate(setting: &str, certificate: Option<&ServerCertificate>) {
+    match certificate.map(ServerCertificate::reload) {
+        Some(Ok(())) => tracing::info!("reloaded {setting}; new connections will use it"),
+        Some(Err(error)) => {
+            tracing::warn!(%error, "cannot reload {setting}; continuing with the previous certificate");
+        }
+        None => {}
     }
 }
 
@@ -55,11 +70,13 @@ fn hash_files<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> blake3::Hash 
 /// The background task that reloads certificates, access grants and passwords when their files change.
 pub(crate) struct CredentialReloader {
     pub(crate) config: Config,
+    pub(crate) extensions: ConfigExtensions,
     pub(crate) env: Environment,
     pub(crate) tls: NodeTls,
     pub(crate) access_control: Arc<AccessControl>,
     pub(crate) password_stores: Vec<Arc<PasswordStore>>,
     pub(crate) http_certificate: Option<Arc<ServerCertificate>>,
+    pub(crate) operations_certificate: Option<Arc<ServerCertificate>>,
     /// Notified to request an immediate reload, without waiting for the next poll.
     pub(crate) reload_notify: Arc<Notify>,
 }
@@ -76,15 +93,18 @@ impl CredentialReloader {
                 tokio::time::timeout(FILE_CHANGE_POLL_INTERVAL, reloader.reload_notify.notified())
                     .await
                     .is_ok();
-            let mut current =
-                reloader.run_on_blocking_thread(|this| WatchedFileHashes::from_config(&this.config)).await?;
+            let mut current = reloader
+                .run_on_blocking_thread(|this| WatchedFileHashes::from_config(&this.config, &this.extensions))
+                .await?;
             let mut previous = loaded;
             // Wait until two consecutive reads agree, so that a partially written file is not loaded.
             while current != previous && !is_requested {
                 tokio::time::sleep(RELOAD_DEBOUNCE_INTERVAL).await;
                 previous = current;
                 current = reloader
-                    .run_on_blocking_thread(|this| WatchedFileHashes::from_config(&this.config))
+                    .run_on_blocking_thread(|this| {
+                        WatchedFileHashes::from_config(&this.config, &this.extensions)
+                    })
                     .await?;
             }
             let reload = move |this: &Self| {
@@ -98,7 +118,10 @@ impl CredentialReloader {
                     this.reload_api_keys();
                 }
                 if current.http_certificate_hash != loaded.http_certificate_hash {
-                    this.reload_http_certificate();
+                    reload_certificate("http.cert_file", this.http_certificate.as_deref());
+                }
+                if current.operations_certificate_hash != loaded.operations_certificate_hash {
+                    reload_certificate("api.health_cert_file", this.operations_certificate.as_deref());
                 }
                 this.password_stores.iter().for_each(|passwords| passwords.reload());
             };
@@ -122,6 +145,9 @@ impl CredentialReloader {
         match NodeTls::load(&self.config.tls, &node.cluster_id, &node.identity(), self.env.clock.clone()) {
             Ok(renewed) => {
                 self.tls.replace_certificates(&renewed);
+                if !self.extensions.api.has_own_certificate() {
+                    reload_certificate("tls.cert_file", self.operations_certificate.as_deref());
+                }
                 tracing::info!(
                     days_left = self.tls.days_until_certificate_expiry(),
                     "reloaded the TLS certificates; new connections will use them"
@@ -160,16 +186,6 @@ impl CredentialReloader {
             Err(error) => {
                 tracing::error!(%error, "cannot reload the changed API keys file; the previous keys remain valid");
             }
-        }
-    }
-
-    fn reload_http_certificate(&self) {
-        match self.http_certificate.as_deref().map(ServerCertificate::reload) {
-            Some(Ok(())) => tracing::info!("reloaded http.cert_file; new connections will use it"),
-            Some(Err(error)) => {
-                tracing::warn!(%error, "cannot reload http.cert_file; continuing with the previous certificate");
-            }
-            None => {}
         }
     }
 

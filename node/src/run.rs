@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::FusedFuture;
 use sojourn_base::env::Environment;
-use sojourn_base::security::{ClusterKey, NodeTls, PasswordStore};
+use sojourn_base::security::{ClusterKey, NodeTls, PasswordStore, ServerCertificate};
 use sojourn_base::telemetry::{LoggingHandle, Readiness, RequestCounters, TraceSampler};
 use sojourn_base::transport::{
     ClientBufferBudget, PeerChannels, SharedListener, TlsChannels, TransportError,
@@ -116,13 +116,22 @@ pub async fn run_extended(
     store: Arc<dyn Store>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
-    run_with_memory_budget(process, None, config, supervise_workers(env), store, shutdown).await
+    run_with_resources(process, DaemonResources::default(), config, supervise_workers(env), store, shutdown)
+        .await
 }
 
-/// Runs a node like [`run_in_process`]. Only a node that has the process to itself gets a `memory_budget`.
-pub(crate) async fn run_with_memory_budget(
+/// What a node has only if it runs as `sojournd`, with the process to itself.
+#[derive(Default)]
+pub(crate) struct DaemonResources {
+    pub(crate) memory_budget: Option<MemoryBudget>,
+    /// The certificate of the operations port, which the node reloads.
+    pub(crate) operations_certificate: Option<Arc<ServerCertificate>>,
+}
+
+/// Runs a node like [`run_in_process`].
+pub(crate) async fn run_with_resources(
     process: &ProcessContext,
-    memory_budget: Option<MemoryBudget>,
+    DaemonResources { memory_budget, operations_certificate }: DaemonResources,
     ExtendedConfig { base: config, extensions }: ExtendedConfig,
     env: Environment,
     store: Arc<dyn Store>,
@@ -130,7 +139,9 @@ pub(crate) async fn run_with_memory_budget(
 ) -> Result<(), RunError> {
     config.validate()?;
     // Hash the files before loading them, so that the reloader notices a change in between.
-    let file_hashes = WatchedFileHashes::from_config(&config);
+    let file_hashes = WatchedFileHashes::from_config(&config, &extensions);
+    // It was loaded before the database was opened, and may have been renewed since.
+    operations_certificate.as_deref().map(ServerCertificate::reload).transpose()?;
     let key = ClusterKey::read(&config.keys.cluster_key_file)?;
     let cluster_id = &config.node.cluster_id;
     let identity = config.node.identity();
@@ -233,11 +244,13 @@ pub(crate) async fn run_with_memory_budget(
     password_stores.extend(redis.as_ref().map(|redis| redis.passwords.clone()));
     let reloader = CredentialReloader {
         config: config.clone(),
+        extensions: extensions.clone(),
         env: env.clone(),
         tls: tls.clone(),
         access_control: access_control.clone(),
         password_stores,
         http_certificate: http_files.as_ref().and_then(|files| files.certificate.clone()),
+        operations_certificate,
         reload_notify: process.reload_notify.clone(),
     };
     env.spawn.spawn_worker_until("run.reload", &node.stream_shutdown.stopping, reloader.run(file_hashes));

@@ -48,8 +48,8 @@ pub struct ApiConfig {
     /// How long a graceful shutdown waits for in-flight requests to finish and for peers to receive the
     /// latest writes, in milliseconds. Default: 5,000.
     pub drain_timeout_ms: u64,
-    /// The `host:port` of the operations port, which serves health probes, metrics and the console over plain
-    /// HTTP. Default: empty, which disables the port.
+    /// The `host:port` of the operations port, which serves health probes, metrics and the console.
+    /// Default: empty, which disables the port.
     pub health_listen: String,
     /// The maximum number of concurrent connections to the HTTP port at `health_listen`. At the limit, a new
     /// connection evicts the one that has been idle longest. Default: 1,024.

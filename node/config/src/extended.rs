@@ -6,11 +6,13 @@
 //! so every field needs a default that TOML can represent.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use crate::cookie_format::{ExtendedCookieFormat, extract_cookie_formats};
+use crate::paths::expand_home_directory;
+use crate::redis::invalid_setting_error;
 use crate::{Config, ConfigError};
 
 /// Unstable. Every setting of a configuration file.
@@ -31,6 +33,10 @@ pub struct ExtendedConfig {
 pub struct ConfigExtensions {
     /// Further settings in `[replication]`.
     pub replication: ReplicationExtensions,
+    /// Further settings in `[api]`.
+    pub api: ApiExtensions,
+    /// Further settings in `[access]`.
+    pub access: AccessExtensions,
     /// Further settings in `[redis]`.
     pub redis: RedisExtensions,
     /// The cookie formats that override those of the `[[http.gateway]]` entries, by gateway name.
@@ -46,6 +52,62 @@ pub struct ConfigExtensions {
 pub struct ReplicationExtensions {
     /// What the node does when it cannot reach a majority of its region. Default: `serve`.
     pub minority: MinorityPolicy,
+}
+
+/// Unstable. Further settings in `[api]`.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ApiExtensions {
+    /// Whether the operations port uses TLS. Default: `false`.
+    pub health_tls: bool,
+    /// The PEM file with the certificate chain that the operations port presents. Setting it enables TLS.
+    /// Default: empty, which presents the node's certificate.
+    pub health_cert_file: PathBuf,
+    /// The PEM file with the private key of `health_cert_file`.
+    pub health_key_file: PathBuf,
+}
+
+impl ApiExtensions {
+    /// Returns whether the operations port presents its own certificate instead of the node's.
+    #[must_use]
+    pub fn has_own_certificate(&self) -> bool {
+        !self.health_cert_file.as_os_str().is_empty()
+    }
+
+    /// Returns whether the operations port uses TLS.
+    #[must_use]
+    pub fn uses_tls(&self) -> bool {
+        self.health_tls || self.has_own_certificate()
+    }
+
+    fn paths_mut(&mut self) -> Vec<(&'static str, &mut PathBuf)> {
+        vec![
+            ("api.health_cert_file", &mut self.health_cert_file),
+            ("api.health_key_file", &mut self.health_key_file),
+        ]
+    }
+
+    fn validate(&self) -> Result<(), ConfigError> {
+        if self.has_own_certificate() == self.health_key_file.as_os_str().is_empty() {
+            let allowed = "set if and only if api.health_cert_file is set";
+            let actual = sojourn_files::text::display_path(&self.health_key_file);
+            return Err(invalid_setting_error("api.health_key_file", &actual, allowed));
+        }
+        Ok(())
+    }
+}
+
+/// Unstable. Further settings in `[access]`.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct AccessExtensions {
+    /// Whether each region has its own `api_keys_file`, so that only the nodes of a region must agree on it.
+    /// Default: `false`.
+    pub api_keys_are_regional: bool,
 }
 
 /// Unstable. Further settings in `[redis]`.
@@ -112,10 +174,13 @@ impl ExtendedConfig {
         let mut text = text.to_owned();
         let cookie_formats = extract_cookie_formats(&mut text)?;
         let (mut base, extensions): (Config, _) = sojourn_base::toml_file::parse_split(&text, is_extension)?;
-        let extensions = ConfigExtensions { cookie_formats, ..extensions };
-        base.expand_home_directory(std::env::home_dir().as_deref())?;
+        let mut extensions = ConfigExtensions { cookie_formats, ..extensions };
+        let home = std::env::home_dir();
+        base.expand_home_directory(home.as_deref())?;
+        expand_home_directory(extensions.api.paths_mut(), home.as_deref())?;
         base.node.expand_variables(|name| std::env::var(name).ok())?;
         base.validate()?;
+        extensions.api.validate()?;
         Ok(Self { base, extensions })
     }
 

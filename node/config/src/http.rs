@@ -127,14 +127,10 @@ impl HttpConfig {
         self.tls || self.has_own_certificate() || !is_loopback_address(&self.listen)
     }
 
-    pub(super) fn validate(&self, has_api_keys_file: bool) -> Result<(), ConfigError> {
+    pub(super) fn validate(&self) -> Result<(), ConfigError> {
         let has_endpoints = !self.gateways.is_empty() || !self.oidc_providers.is_empty();
         let allowed = "an address, because http.gateway or http.oidc_provider is set";
         require("http.listen", &self.listen, !self.listen.is_empty() || !has_endpoints, allowed)?;
-        let is_logout_only = self.gateways.is_empty() && !self.oidc_providers.is_empty();
-        let is_usable = self.listen.is_empty() || has_api_keys_file || is_logout_only;
-        let allowed = "a file that `sojourn api-key create` wrote, because http.listen is set";
-        require("access.api_keys_file", "", is_usable, allowed)?;
         let is_paired = self.has_own_certificate() != self.key_file.as_os_str().is_empty();
         let allowed = "set if and only if http.cert_file is set";
         require("http.key_file", &self.key_file.to_string_lossy(), is_paired, allowed)?;
@@ -235,15 +231,14 @@ mod tests {
     #[test]
     fn errors_name_the_invalid_setting() {
         let gateway = "[[gateway]]\nname = 'a'\nnamespace = 'a'\ncookie = 'sid'\n";
-        for (text, has_keys, field) in [
-            (String::new(), false, "access.api_keys_file"),
-            ("cert_file = 'a.pem'".to_owned(), true, "http.key_file"),
-            (gateway.repeat(2), true, "http.gateway.name"),
-            (gateway.replace("'sid'", "''"), true, "http.gateway.cookie"),
-            ("[[oidc_provider]]\nname = 'a'\nnamespace = 'a'\nclient_id = 'a'".to_owned(), false, "issuer"),
+        for (text, field) in [
+            ("cert_file = 'a.pem'".to_owned(), "http.key_file"),
+            (gateway.repeat(2), "http.gateway.name"),
+            (gateway.replace("'sid'", "''"), "http.gateway.cookie"),
+            ("[[oidc_provider]]\nname = 'a'\nnamespace = 'a'\nclient_id = 'a'".to_owned(), "issuer"),
         ] {
             let config: HttpConfig = toml::from_str(&format!("listen = '127.0.0.1:1'\n{text}")).unwrap();
-            let error = config.validate(has_keys).unwrap_err().to_string();
+            let error = config.validate().unwrap_err().to_string();
             assert!(error.contains(field), "{error}");
         }
     }

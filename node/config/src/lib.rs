@@ -36,7 +36,8 @@ pub use audit::{AUDIT_FILE_COUNT_UPPER_BOUND, AuditConfig, AuditFailureAction};
 pub use cookie_format::ExtendedCookieFormat;
 #[doc(hidden)]
 pub use extended::{
-    ConfigExtensions, ExtendedConfig, MinorityPolicy, RedisExtensions, ReplicationExtensions,
+    AccessExtensions, ApiExtensions, ConfigExtensions, ExtendedConfig, MinorityPolicy, RedisExtensions,
+    ReplicationExtensions,
 };
 pub use node::{KeyFiles, NodeConfig};
 pub use redis::{RedisConfig, RedisKeyPrefixConfig, WriteAfterDeleteRule};
@@ -47,7 +48,7 @@ pub use crate::compat::*;
 
 /// A node's configuration. A file may omit any setting that has a default.
 ///
-/// This struct has no field for `replication.minority` and `redis.strict_consistency`. Parsing validates them,
+/// This struct has no field for newer settings, such as `replication.minority`. Parsing validates them,
 /// but a node that is run from a `Config` uses their defaults. The same applies to `cookie_format = "django"`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -131,7 +132,7 @@ impl Config {
         self.api.validate()?;
         ConfigError::check_range("audit.file_bytes_max", self.audit.file_bytes_max, 1 << 20, 1 << 40)?;
         ConfigError::check_range("audit.files_max", self.audit.files_max, 1, AUDIT_FILE_COUNT_UPPER_BOUND)?;
-        self.http.validate(!self.access.api_keys_file.as_os_str().is_empty())?;
+        self.http.validate()?;
         self.redis.validate()?;
         self.telemetry.validate()
     }

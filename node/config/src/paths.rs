@@ -30,21 +30,7 @@ impl Config {
 
     /// Expands a leading `~` in every configured path to the `home` directory.
     pub(super) fn expand_home_directory(&mut self, home: Option<&Path>) -> Result<(), ConfigError> {
-        for (field, path) in self.configured_paths_mut() {
-            // Leave an existing path unchanged: earlier releases created a directory that is literally named
-            // `~`, and its data must remain usable.
-            if !path.as_os_str().as_encoded_bytes().starts_with(b"~") || path.exists() {
-                continue;
-            }
-            let expanded = home.zip(path.strip_prefix("~").ok()).map(|(home, rest)| home.join(rest));
-            *path = expanded.ok_or_else(|| ConfigError::OutOfRange {
-                field: field.to_owned(),
-                actual: format!("{path:?}"),
-                allowed: "an absolute path, or a path that starts with ~/ if the user has a home directory"
-                    .to_owned(),
-            })?;
-        }
-        Ok(())
+        expand_home_directory(self.configured_paths_mut(), home)
     }
 
     fn configured_paths_mut(&mut self) -> Vec<(&'static str, &mut PathBuf)> {
@@ -74,6 +60,28 @@ impl Config {
         paths.extend(self.redis.users.values_mut().map(|path| ("redis.users", path)));
         paths
     }
+}
+
+/// Expands a leading `~` in each of `paths`, which are paired with the names of their settings.
+pub(super) fn expand_home_directory(
+    paths: Vec<(&'static str, &mut PathBuf)>,
+    home: Option<&Path>,
+) -> Result<(), ConfigError> {
+    for (field, path) in paths {
+        // Leave an existing path unchanged: earlier releases created a directory that is literally named
+        // `~`, and its data must remain usable.
+        if !path.as_os_str().as_encoded_bytes().starts_with(b"~") || path.exists() {
+            continue;
+        }
+        let expanded = home.zip(path.strip_prefix("~").ok()).map(|(home, rest)| home.join(rest));
+        *path = expanded.ok_or_else(|| ConfigError::OutOfRange {
+            field: field.to_owned(),
+            actual: format!("{path:?}"),
+            allowed: "an absolute path, or a path that starts with ~/ if the user has a home directory"
+                .to_owned(),
+        })?;
+    }
+    Ok(())
 }
 
 fn password_files_by_user(

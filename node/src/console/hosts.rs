@@ -25,8 +25,8 @@ pub(super) async fn require_allowed_host(
 
 fn is_allowed_host(hosts: &[String], headers: &HeaderMap) -> bool {
     // Browsers send Fetch Metadata only to HTTPS and loopback URLs, and scripts cannot add it. This request
-    // therefore came through a proxy with a valid certificate for the host name, which a rebinding attacker
-    // does not have.
+    // therefore reached a proxy or this port with a valid certificate for the host name, which a rebinding
+    // attacker does not have.
     if headers.contains_key("sec-fetch-site") && super::login::is_forwarded_https(headers) {
         return true;
     }

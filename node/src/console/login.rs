@@ -1,8 +1,7 @@
 //! Console logins, which operators need to inspect sessions and change nodes.
 //!
-//! The operations port uses plain HTTP, so a password is accepted only if it did not cross a network
-//! unencrypted. It must come from this machine (through an SSH tunnel or `kubectl port-forward`), or from a
-//! proxy that reports an HTTPS connection.
+//! A password is accepted only if it did not cross a network unencrypted. It must arrive over TLS, from this
+//! machine (through an SSH tunnel or `kubectl port-forward`), or from a proxy that reports an HTTPS connection.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -165,7 +164,8 @@ pub(super) async fn log_in(
     let logins = &console.get().ok_or_else(node_starting_error)?.login_registry;
     let is_https = is_forwarded_https(&headers);
     if !from.ip().to_canonical().is_loopback() && !is_https {
-        let message = "the console accepts passwords only from this machine or over HTTPS; use an SSH tunnel";
+        let message = "the console accepts passwords only from this machine or over HTTPS; use an SSH tunnel, \
+            or set api.health_tls";
         return Err(ConsoleError::new(StatusCode::FORBIDDEN, message));
     }
     let cookie = logins.create_login(from, &password).await?;
