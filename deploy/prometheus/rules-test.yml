@@ -68,6 +68,20 @@ tests:
       - expr: count(ALERTS{alertname="SojournSessionsExpireFast", alertstate="firing"})
         eval_time: 1490m
         exp_samples: [{labels: '{}', value: 1}]
+  - interval: 1m
+    input_series:
+      # us-1 has missed a change, and eu-3 differs only during a rolling restart.
+      - {series: 'sojourn_setting_differs{instance="eu-1", peer="us-1", setting="tls.crl_file"}', values: '1x20'}
+      - {series: 'sojourn_setting_differs{instance="eu-2", peer="us-1", setting="tls.crl_file"}', values: '1x20'}
+      - {series: 'sojourn_setting_differs{instance="eu-1", peer="eu-3", setting="redis.prefix"}', values: '_x10 1x10'}
+      - {series: 'sojourn_reload_failed{instance="eu-1", setting="access.grants_file"}', values: '1x20'}
+      - {series: 'sojourn_reload_failed{instance="eu-2", setting="tls"}', values: '1x17 stale'}
+    promql_expr_test:
+      - expr: count by (alertname, instance, peer, setting) (ALERTS{alertstate="firing", setting!=""})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="SojournSettingsDiffer", peer="us-1", setting="tls.crl_file"}', value: 1}
+          - {labels: '{alertname="SojournReloadFailed", instance="eu-1", setting="access.grants_file"}', value: 1}
   - interval: 30s
     input_series:
       # eu-3 is evicted repeatedly, us-3 only briefly, and ap-3 was shut down.

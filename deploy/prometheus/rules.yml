@@ -97,6 +97,23 @@ groups:
           summary: The TLS certificate of node {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           remedy: Issue a new certificate and install it on the node.
           runbook_url: docs/operate/alerts.md#sojourncertificateexpires
+      - alert: SojournSettingsDiffer
+        # Nodes compare their settings across regions, so this also works with one Prometheus per region.
+        expr: max by (peer, setting) (sojourn_setting_differs) == 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: Node {{ $labels.peer }} differs from other nodes in {{ $labels.setting }}
+          remedy: Run `sojourn doctor` to see which nodes agree, and finish rolling out the change.
+          runbook_url: docs/operate/alerts.md#sojournsettingsdiffer
+      - alert: SojournReloadFailed
+        expr: sojourn_reload_failed == 1
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: Node {{ $labels.instance }} cannot reload {{ $labels.setting }}
+          remedy: Run `sojourn doctor` to see the error. Correct the file before the node restarts.
+          runbook_url: docs/operate/alerts.md#sojournreloadfailed
       - alert: SojournOverloaded
         expr: sum by (instance) (rate(sojourn_call_errors_total{reason="OVERLOADED"}[5m])) > 1
         for: 2m

@@ -30,6 +30,7 @@ pub mod recover;
 mod reload;
 pub mod run;
 mod run_error;
+mod setting_digests;
 mod supervisor;
 mod systemd_unit;
 mod token_endpoints;

@@ -1,17 +1,24 @@
 //! Reloads certificates, CRLs, grants, API keys and passwords when their files change, and on SIGHUP.
+//! Publishes the settings that are in effect, and the files that failed to load.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use sojourn_base::env::Environment;
 use sojourn_base::security::{
     CERTIFICATE_EXPIRY_WARNING_DAYS, NodeTls, PasswordStore, ServerCertificate, TlsFiles,
 };
 use sojourn_config::{Config, ConfigExtensions};
+use sojourn_grpc::SettingsMonitor;
 use sojourn_service::access::{AccessControl, ApiKeyFile, Grants};
 use tokio::sync::Notify;
+use tower::BoxError;
 use zeroize::Zeroizing;
+
+use crate::setting_digests::SettingDigests;
 
 const FILE_CHANGE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a changed file must stay the same before it is reloaded. Editors truncate a file before they
@@ -48,16 +55,6 @@ impl WatchedFileHashes {
     }
 }
 
-fn reload_certificate(setting: &str, certificate: Option<&ServerCertificate>) {
-    match certificate.map(ServerCertificate::reload) {
-        Some(Ok(())) => tracing::info!("reloaded {setting}; new connections will use it"),
-        Some(Err(error)) => {
-            tracing::warn!(%error, "cannot reload {setting}; continuing with the previous certificate");
-        }
-        None => {}
-    }
-}
-
 fn hash_files<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> blake3::Hash {
     let mut hasher = blake3::Hasher::new();
     for content in paths.into_iter().map(|path| std::fs::read(path).map(Zeroizing::new)) {
@@ -74,11 +71,17 @@ pub(crate) struct CredentialReloader {
     pub(crate) env: Environment,
     pub(crate) tls: NodeTls,
     pub(crate) access_control: Arc<AccessControl>,
-    pub(crate) password_stores: Vec<Arc<PasswordStore>>,
+    pub(crate) console_password: Arc<PasswordStore>,
+    pub(crate) token_clients: Arc<PasswordStore>,
+    pub(crate) redis_passwords: Option<Arc<PasswordStore>>,
     pub(crate) http_certificate: Option<Arc<ServerCertificate>>,
     pub(crate) operations_certificate: Option<Arc<ServerCertificate>>,
     /// Notified to request an immediate reload, without waiting for the next poll.
     pub(crate) reload_notify: Arc<Notify>,
+    pub(crate) monitor: Arc<SettingsMonitor>,
+    pub(crate) digests: Mutex<SettingDigests>,
+    /// The error of each file whose last reload failed, by setting. The password stores keep their own.
+    pub(crate) errors: Mutex<BTreeMap<String, String>>,
 }
 
 impl CredentialReloader {
@@ -88,6 +91,7 @@ impl CredentialReloader {
         let reloader = Arc::new(self);
         let mut next_warning = Duration::ZERO;
         loop {
+            reloader.publish();
             reloader.warn_if_certificate_expires_soon(&mut next_warning);
             let is_requested =
                 tokio::time::timeout(FILE_CHANGE_POLL_INTERVAL, reloader.reload_notify.notified())
@@ -107,27 +111,9 @@ impl CredentialReloader {
                     })
                     .await?;
             }
-            let reload = move |this: &Self| {
-                if is_requested || current.tls_files_hash != loaded.tls_files_hash {
-                    this.reload_tls();
-                }
-                if current.grants_file_hash != loaded.grants_file_hash {
-                    this.reload_grants();
-                }
-                if current.api_keys_file_hash != loaded.api_keys_file_hash {
-                    this.reload_api_keys();
-                }
-                if current.http_certificate_hash != loaded.http_certificate_hash {
-                    reload_certificate("http.cert_file", this.http_certificate.as_deref());
-                }
-                if current.operations_certificate_hash != loaded.operations_certificate_hash {
-                    reload_certificate("api.health_cert_file", this.operations_certificate.as_deref());
-                }
-                this.password_stores.iter().for_each(|passwords| passwords.reload());
-            };
-            reloader.run_on_blocking_thread(reload).await?;
-            // Update the hashes even if a reload failed, so that the same invalid file is not reported on
-            // every poll.
+            reloader
+                .run_on_blocking_thread(move |this| this.reload_files(&loaded, &current, is_requested))
+                .await?;
             loaded = current;
         }
     }
@@ -140,53 +126,95 @@ impl CredentialReloader {
         self.env.spawn.run_blocking(move || work(&reloader)).await
     }
 
-    fn reload_tls(&self) {
+    fn reload_files(&self, loaded: &WatchedFileHashes, current: &WatchedFileHashes, is_requested: bool) {
+        self.reload("tls", is_requested || current.tls_files_hash != loaded.tls_files_hash, || {
+            self.reload_tls()
+        });
+        self.reload("access.grants_file", current.grants_file_hash != loaded.grants_file_hash, || {
+            self.reload_grants()
+        });
+        self.reload("access.api_keys_file", current.api_keys_file_hash != loaded.api_keys_file_hash, || {
+            self.reload_api_keys()
+        });
+        let has_changed = current.http_certificate_hash != loaded.http_certificate_hash;
+        self.reload_certificate("http.cert_file", has_changed, self.http_certificate.as_deref());
+        let has_changed = current.operations_certificate_hash != loaded.operations_certificate_hash;
+        self.reload_certificate("api.health_cert_file", has_changed, self.operations_certificate.as_deref());
+        self.password_stores().for_each(|passwords| passwords.reload());
+    }
+
+    /// Calls `load` if a file has changed, or if its last reload failed, which may have been a transient error.
+    fn reload(&self, setting: &str, has_changed: bool, load: impl FnOnce() -> Result<(), BoxError>) {
+        let previous_error = self.errors.lock().remove(setting);
+        if (has_changed || previous_error.is_some())
+            && let Err(error) = load()
+        {
+            let error = error.to_string();
+            if has_changed || previous_error.as_ref() != Some(&error) {
+                tracing::error!(setting, %error, "cannot reload a changed file; its previous content remains in effect");
+            }
+            self.errors.lock().insert(setting.to_owned(), error);
+        }
+    }
+
+    fn reload_tls(&self) -> Result<(), BoxError> {
         let node = &self.config.node;
-        match NodeTls::load(&self.config.tls, &node.cluster_id, &node.identity(), self.env.clock.clone()) {
-            Ok(renewed) => {
-                self.tls.replace_certificates(&renewed);
-                if !self.extensions.api.has_own_certificate() {
-                    reload_certificate("tls.cert_file", self.operations_certificate.as_deref());
-                }
-                tracing::info!(
-                    days_left = self.tls.days_until_certificate_expiry(),
-                    "reloaded the TLS certificates; new connections will use them"
-                );
-            }
-            Err(error) => {
-                tracing::warn!(
-                    %error,
-                    "cannot reload the changed TLS files; continuing with the previous ones"
-                );
-            }
+        let renewed =
+            NodeTls::load(&self.config.tls, &node.cluster_id, &node.identity(), self.env.clock.clone())?;
+        self.tls.replace_certificates(&renewed);
+        self.digests.lock().set_trust(&renewed);
+        if let Some(certificate) = &self.operations_certificate
+            && !self.extensions.api.has_own_certificate()
+        {
+            certificate.reload()?;
         }
+        tracing::info!(
+            days_left = self.tls.days_until_certificate_expiry(),
+            "reloaded the TLS certificates; new connections will use them"
+        );
+        Ok(())
     }
 
-    fn reload_grants(&self) {
-        match Grants::read(&self.config.access.grants_file) {
-            Ok(grants) => {
-                self.access_control.replace_grants(grants);
-                tracing::info!("reloaded the grants file");
-            }
-            Err(error) => {
-                tracing::error!(
-                    %error,
-                    "cannot reload the changed grants file; the previous grants remain in effect"
-                );
-            }
-        }
+    fn reload_grants(&self) -> Result<(), BoxError> {
+        // Read the file only once, so that the digest describes exactly the grants that take effect.
+        let text = sojourn_files::text::read(&self.config.access.grants_file)?;
+        self.access_control.replace_grants(Grants::parse(&text)?);
+        self.digests.lock().set_grants(&text);
+        tracing::info!("reloaded the grants file");
+        Ok(())
     }
 
-    fn reload_api_keys(&self) {
-        match ApiKeyFile::read(&self.config.access.api_keys_file) {
-            Ok(file) => {
-                self.access_control.replace_api_keys(&file);
-                tracing::info!(keys = file.keys.len(), "reloaded the API keys file");
-            }
-            Err(error) => {
-                tracing::error!(%error, "cannot reload the changed API keys file; the previous keys remain valid");
-            }
+    fn reload_api_keys(&self) -> Result<(), BoxError> {
+        let file = ApiKeyFile::read(&self.config.access.api_keys_file)?;
+        self.access_control.replace_api_keys(&file);
+        self.digests.lock().set_api_keys(&file);
+        tracing::info!(keys = file.keys.len(), "reloaded the API keys file");
+        Ok(())
+    }
+
+    fn reload_certificate(&self, setting: &str, has_changed: bool, certificate: Option<&ServerCertificate>) {
+        let Some(certificate) = certificate else { return };
+        self.reload(setting, has_changed, || {
+            certificate.reload()?;
+            tracing::info!("reloaded {setting}; new connections will use it");
+            Ok(())
+        });
+    }
+
+    fn password_stores(&self) -> impl Iterator<Item = &Arc<PasswordStore>> {
+        [&self.console_password, &self.token_clients].into_iter().chain(&self.redis_passwords)
+    }
+
+    fn publish(&self) {
+        let mut digests = self.digests.lock();
+        digests.set_operations_passwords(&self.console_password, &self.token_clients);
+        if let Some(passwords) = &self.redis_passwords {
+            digests.set_redis_passwords(passwords);
         }
+        let mut settings = digests.to_local_settings();
+        settings.reload_errors.extend(self.errors.lock().clone());
+        settings.reload_errors.extend(self.password_stores().flat_map(|passwords| passwords.reload_errors()));
+        self.monitor.publish(settings);
     }
 
     fn warn_if_certificate_expires_soon(&self, next_warning: &mut Duration) {

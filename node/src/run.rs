@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::FusedFuture;
+use parking_lot::Mutex;
 use sojourn_base::env::Environment;
 use sojourn_base::security::{ClusterKey, NodeTls, PasswordStore, ServerCertificate};
 use sojourn_base::telemetry::{LoggingHandle, Readiness, RequestCounters, TraceSampler};
@@ -36,6 +37,7 @@ use crate::memory_budget::MemoryBudget;
 use crate::readiness::apply_verdicts;
 use crate::reload::{CredentialReloader, WatchedFileHashes};
 pub use crate::run_error::RunError;
+use crate::setting_digests::SettingDigests;
 use crate::workers::supervise_workers;
 
 #[doc(hidden)]
@@ -170,6 +172,7 @@ pub(crate) async fn run_with_resources(
         access_control.replace_api_keys(&keys);
     }
     let listener = SharedListener::new(listener);
+    let setting_digests = SettingDigests::new(&config, &extensions, &key, &tls)?;
     let startup_service = StartupService::default();
     // Boxed because the wrapper below would otherwise hold several copies of this large future.
     let start = Box::pin(RunningNode::start(
@@ -240,18 +243,21 @@ pub(crate) async fn run_with_resources(
         let enforce = budget.enforce(node.engine.clone());
         env.spawn.spawn_worker_until("run.memory", &node.stream_shutdown.stopping, enforce);
     }
-    let mut password_stores = vec![token_clients, console_password];
-    password_stores.extend(redis.as_ref().map(|redis| redis.passwords.clone()));
     let reloader = CredentialReloader {
         config: config.clone(),
         extensions: extensions.clone(),
         env: env.clone(),
         tls: tls.clone(),
         access_control: access_control.clone(),
-        password_stores,
+        console_password,
+        token_clients,
+        redis_passwords: redis.as_ref().map(|redis| redis.passwords.clone()),
         http_certificate: http_files.as_ref().and_then(|files| files.certificate.clone()),
         operations_certificate,
         reload_notify: process.reload_notify.clone(),
+        monitor: node.grpc_api.start_settings_monitor(node.peer_channels.clone()),
+        digests: Mutex::new(setting_digests),
+        errors: Mutex::default(),
     };
     env.spawn.spawn_worker_until("run.reload", &node.stream_shutdown.stopping, reloader.run(file_hashes));
     let client_buffer_budget = ClientBufferBudget::new(config.transport.client_buffer_bytes_max);
@@ -507,6 +513,7 @@ impl RunningNode {
         self.grpc_api
             .routes()
             .add_service(self.membership_handle.service())
+            .add_service(self.grpc_api.settings_service())
             .add_service(self.replication.grpc_service(self.grpc_api.forwarded_request_handler()))
             .add_service(
                 self.replication.write_claim_service(self.grpc_api.request_service().write_claim_handler()),

@@ -6,7 +6,9 @@
 pub mod metadata {
     /// Sent with a `Pipeline` response: the node's incarnation, which increases each time it starts.
     pub const INCARNATION: &str = "sojourn-incarnation";
-    /// Sent with a `GetLayout` response: the region of the responding node.
+    /// Sent with a `Pipeline` response: the node's replica ID, which identifies it behind a load balancer.
+    pub const REPLICA_ID: &str = "sojourn-replica-id";
+    /// Sent with a `GetLayout` or `Pipeline` response: the region of the responding node.
     pub const REGION: &str = "sojourn-region";
     /// Sent with an error: its machine-readable reason, such as `SESSION_NOT_FOUND`.
     pub const REASON: &str = "sojourn-reason";

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
 use crate::{ConfigError, CookieFormat};
 
 /// Unstable. Every value of `http.gateway.cookie_format`.
 #[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExtendedCookieFormat {
     /// The session ID, optionally followed by a dot and a causal token.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::cookie_format::{ExtendedCookieFormat, extract_cookie_formats};
 use crate::paths::expand_home_directory;
 use crate::redis::invalid_setting_error;
-use crate::{Config, ConfigError};
+use crate::{Config, ConfigError, SecuritySetting};
 
 /// Unstable. Every setting of a configuration file.
 #[doc(hidden)]
@@ -108,6 +108,8 @@ pub struct AccessExtensions {
     /// Whether each region has its own `api_keys_file`, so that only the nodes of a region must agree on it.
     /// Default: `false`.
     pub api_keys_are_regional: bool,
+    /// The security settings in which this node differs from others on purpose. Default: none.
+    pub settings_allowed_to_differ: Vec<SecuritySetting>,
 }
 
 /// Unstable. Further settings in `[redis]`.

@@ -15,6 +15,7 @@ mod http;
 mod node;
 mod paths;
 mod redis;
+mod security_setting;
 
 use std::path::Path;
 
@@ -41,6 +42,8 @@ pub use extended::{
 };
 pub use node::{KeyFiles, NodeConfig};
 pub use redis::{RedisConfig, RedisKeyPrefixConfig, WriteAfterDeleteRule};
+#[doc(hidden)]
+pub use security_setting::SecuritySetting;
 pub use sojourn_base::config_error::ConfigError;
 
 #[doc(hidden)]

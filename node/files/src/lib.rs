@@ -6,3 +6,5 @@
 pub mod pem;
 pub mod quantity;
 pub mod text;
+#[doc(hidden)]
+pub mod trust;

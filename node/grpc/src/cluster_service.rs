@@ -211,6 +211,10 @@ impl ClusterService for ClusterServiceImpl {
             clock_offset_ms: handler.coordinator.engine.clock_offset_ms(),
             key_fingerprint: key.map(ToString::to_string).unwrap_or_default(),
             warnings: diagnostics::status_warnings(handler, &membership, &self.tls),
+            setting_differences: handler
+                .settings
+                .differences(&membership, handler.coordinator.router.local_replica()),
+            reload_failures: handler.settings.reload_failures(),
             certificate_expires_at_ms: self.tls.certificate_expires_at_ms(),
             calls: handler.encode_request_latencies(),
             duration_bounds_us: LATENCY_BUCKET_BOUNDS_US.to_vec(),

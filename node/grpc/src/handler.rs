@@ -20,6 +20,7 @@ use sojourn_service::service::{
 use tracing::Span;
 
 use super::convert::{self, DecodedRequest};
+use super::settings::SettingsMonitor;
 
 /// Handles requests on behalf of all gRPC services, using the node components that they share.
 pub(super) struct RequestHandler {
@@ -29,6 +30,7 @@ pub(super) struct RequestHandler {
     pub(super) coordinator: Arc<RequestCoordinator>,
     pub(super) replication: Arc<Replication>,
     pub(super) readiness: Arc<ReadinessMonitor>,
+    pub(super) settings: Arc<SettingsMonitor>,
     pub(super) pipeline_logouts: LogoutTasks,
     pub(super) message_bytes_max: usize,
     pub(super) trace_sampler: TraceSampler,

@@ -25,6 +25,7 @@ mod pipeline;
 mod region_service;
 mod services;
 mod session_service;
+mod settings;
 mod stall_timeout;
 mod stats;
 mod stream_shutdown;
@@ -33,6 +34,8 @@ mod token_service;
 
 pub use metrics::Metrics;
 pub use services::{APPLICATION_SERVICES, ApiDependencies, GrpcApi};
+#[doc(hidden)]
+pub use settings::{LocalSettings, SettingsMonitor, deviating_nodes};
 pub use sojourn_replication::PubSubBroadcast;
 #[doc(inline)]
 pub use sojourn_service::service::tokens::{

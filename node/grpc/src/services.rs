@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sojourn_base::env::Environment;
 use sojourn_base::security::{NodeTls, PasswordStore, SessionIdKeys};
 use sojourn_base::telemetry::{LoggingHandle, Readiness, RequestCounters, TraceSampler};
-use sojourn_base::transport::LogoutTasks;
+use sojourn_base::transport::{LogoutTasks, PeerChannels};
 use sojourn_config::{Config, KeyFiles};
 use sojourn_membership::{MembershipHandle, MembershipWatch};
 use sojourn_model::session::ReplicaId;
@@ -18,6 +18,7 @@ use sojourn_proto::directory::v1::directory_service_server::DirectoryServiceServ
 use sojourn_proto::export::v1::export_service_server::ExportServiceServer;
 use sojourn_proto::feed::v1::explain_service_server::ExplainServiceServer;
 use sojourn_proto::feed::v1::feed_service_server::FeedServiceServer;
+use sojourn_proto::replication::v1::settings_service_server::{SettingsService, SettingsServiceServer};
 use sojourn_proto::token::v1::token_service_server::TokenServiceServer;
 use sojourn_replication::{ForwardHandler, RemoteSessionLookupService, Replication};
 use sojourn_service::access::AccessControl;
@@ -44,6 +45,7 @@ use super::metrics::Metrics;
 use super::pipeline::PipelinedSessionServer;
 use super::region_service::RegionServiceImpl;
 use super::session_service::SessionServiceImpl;
+use super::settings::{SettingsMonitor, SettingsServiceImpl, follow_peers};
 use super::stream_shutdown::StreamShutdown;
 use super::token_service::TokenServiceImpl;
 
@@ -158,6 +160,7 @@ impl GrpcApi {
         );
         let handler = Arc::new(RequestHandler {
             readiness,
+            settings: Arc::default(),
             request_service: service.clone(),
             pipeline_logouts: LogoutTasks::new(coordinator.env.spawn.clone()),
             coordinator,
@@ -190,6 +193,27 @@ impl GrpcApi {
     #[must_use]
     pub fn watch_verdict(&self) -> watch::Receiver<Verdict> {
         self.handler.readiness.watch()
+    }
+
+    /// Unstable. Starts to compare security settings with the peers. Publish this node's settings to the result.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn start_settings_monitor(&self, channels: Arc<dyn PeerChannels>) -> Arc<SettingsMonitor> {
+        let follow = follow_peers(self.handler.clone(), channels);
+        self.handler.coordinator.env.spawn.spawn_worker_until(
+            "api.settings",
+            &self.stream_shutdown.stopping,
+            follow,
+        );
+        self.handler.settings.clone()
+    }
+
+    /// Unstable. Returns the service from which peers get the digests of this node's security settings.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn settings_service(&self) -> SettingsServiceServer<impl SettingsService + use<>> {
+        let shutdown_token = self.stream_shutdown.stopping.clone();
+        SettingsServiceServer::new(SettingsServiceImpl { handler: self.handler.clone(), shutdown_token })
     }
 
     /// Waits until no request is in flight. Call this after marking the node not ready, so that new requests

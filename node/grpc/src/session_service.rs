@@ -55,6 +55,11 @@ impl SessionServiceImpl {
         let mut response = Response::new(responses);
         let incarnation = self.handler.coordinator.engine.origin().incarnation;
         response.metadata_mut().insert(metadata::INCARNATION, incarnation.into());
+        let router = &self.handler.coordinator.router;
+        response.metadata_mut().insert(metadata::REPLICA_ID, router.local_replica().0.into());
+        if let Ok(region) = router.local_region().parse() {
+            response.metadata_mut().insert(metadata::REGION, region);
+        }
         Ok(response)
     }
 

@@ -21,6 +21,8 @@ pub(crate) enum ProblemKind {
     LinksDown,
     NotReady,
     StatusUnavailable,
+    ReloadFailed,
+    SettingsDiffer,
     ReplicationLag,
     ReplicasDiffer,
     #[serde(rename = "clock_offset")]

@@ -6,6 +6,7 @@ mod finding;
 mod in_sync;
 mod network;
 mod nodes;
+mod settings;
 
 use std::time::Duration;
 
@@ -69,6 +70,8 @@ pub(crate) fn diagnose_cluster(views: &[NodeStatusView], now_ms: u64) -> Vec<Fin
     let mut findings = network::find_network_problems(&connectivity);
     findings.extend(in_sync::find_excluded_nodes(&connectivity));
     findings.extend(nodes::find_node_problems(views, now_ms));
+    findings.extend(settings::find_failed_reloads(views));
+    findings.extend(settings::find_differing_settings(views));
     findings.sort_by_key(|finding| finding.cause);
     findings
 }

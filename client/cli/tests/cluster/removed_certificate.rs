@@ -6,7 +6,10 @@ use sojourn_proto::membership::v1::membership_service_client::MembershipServiceC
 use sojourn_proto::membership::v1::{ProposeRequest, RaftRequest};
 use sojourn_proto::replication::v1::frame::Kind;
 use sojourn_proto::replication::v1::replication_service_client::ReplicationServiceClient;
-use sojourn_proto::replication::v1::{Caller, FetchRequest, Frame, Hello, TransferRequest};
+use sojourn_proto::replication::v1::settings_service_client::SettingsServiceClient;
+use sojourn_proto::replication::v1::{
+    Caller, FetchRequest, Frame, Hello, TransferRequest, WatchSettingsRequest,
+};
 use sojourn_proto::session::v1::GetRequest;
 use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 use tonic::Status;
@@ -44,6 +47,11 @@ async fn try_all_rpcs(channel: &Channel, cluster: &Cluster, replica_id: u32, to:
     let hello = futures::stream::iter([Frame { kind: Some(Kind::Hello(hello)), ..Frame::default() }]);
     let idle_stream = futures::stream::pending::<sojourn_proto::session::v1::PipelineRequest>;
     let propose = ProposeRequest { cluster_id: cluster_id.clone(), change: b"{}".as_slice().into() };
+    let settings = async {
+        let response =
+            SettingsServiceClient::new(channel.clone()).watch_settings(WatchSettingsRequest {}).await?;
+        response.into_inner().message().await
+    };
     let results: Vec<(&str, Result<(), Status>)> = vec![
         ("get", sessions.clone().get(get).await.map(drop)),
         ("pipeline", sessions.clone().pipeline(idle_stream()).await.map(drop)),
@@ -54,6 +62,7 @@ async fn try_all_rpcs(channel: &Channel, cluster: &Cluster, replica_id: u32, to:
         ("install snapshot", membership.clone().install_snapshot(raft()).await.map(drop)),
         ("propose", membership.clone().propose(propose).await.map(drop)),
         ("link", replication.clone().link(hello).await.map(drop)),
+        ("watch settings", settings.await.map(drop)),
         ("fetch", replication.clone().fetch(fetch).await.map(drop)),
         ("transfer", replication.clone().transfer(transfer).await.map(drop)),
         ("forward", replication.clone().forward(idle_stream()).await.map(drop)),
@@ -61,6 +70,7 @@ async fn try_all_rpcs(channel: &Channel, cluster: &Cluster, replica_id: u32, to:
     let denial_messages = [
         "removed",
         "not a member",
+        "only members",
         "unknown to this node",
         "does not belong to the node",
         "this node's own ID",

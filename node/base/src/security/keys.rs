@@ -11,6 +11,7 @@ const SESSION_SECRET_DERIVATION_CONTEXT: &str = "sojourn 2026-11 session key has
 const AT_REST_KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-11 store sealing v1";
 const TOKEN_SECRET_DERIVATION_CONTEXT: &str = "sojourn 2026-12 token signing v1";
 const AUDIT_KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-12 audit log v1";
+const SETTINGS_KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-12 settings digest v1";
 const FINGERPRINT_DERIVATION_CONTEXT: &str = "sojourn 2026-12 cluster key fingerprint v1";
 
 /// The 32-byte secret that all nodes of a cluster share. Its memory is zeroed on drop.
@@ -86,6 +87,13 @@ impl ClusterKey {
     #[must_use]
     pub fn access_token_signing_secret(&self) -> [u8; 32] {
         blake3::derive_key(TOKEN_SECRET_DERIVATION_CONTEXT, &self.bytes)
+    }
+
+    /// Unstable. Derives the key of the digests by which nodes compare their security settings.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn settings_digest_key(&self) -> [u8; 32] {
+        blake3::derive_key(SETTINGS_KEY_DERIVATION_CONTEXT, &self.bytes)
     }
 
     /// Derives a fingerprint that identifies this key without revealing it.

@@ -20,6 +20,8 @@ pub use keys::ClusterKey;
 pub use password::{PasswordFile, PasswordStore, extract_password};
 pub use server_certificate::ServerCertificate;
 pub use tls::{CERTIFICATE_EXPIRY_WARNING_DAYS, NodeTls, TlsFiles};
+#[doc(hidden)]
+pub use trust::TrustSummary;
 
 #[doc(hidden)]
 pub use crate::compat::security::*;

@@ -101,6 +101,27 @@ impl PasswordStore {
         passwords.find(|current| current.hash.is_none())?.last_read_error.clone()
     }
 
+    /// Unstable. Returns the setting and the error of each file that has become unusable since it was loaded.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reload_errors(&self) -> Vec<(String, String)> {
+        let errors = self.0.values().filter_map(|(file, current)| {
+            let current = current.lock();
+            Some((file.setting_name.clone(), current.hash.and(current.last_read_error.clone())?))
+        });
+        errors.collect()
+    }
+
+    /// Unstable. Returns a hash of each user's current password. Testing a guess against it requires `key`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn keyed_hashes(&self, key: &[u8; 32]) -> BTreeMap<&str, [u8; 32]> {
+        let hashes = self.0.iter().filter_map(|(user, (_, current))| {
+            Some((user.as_str(), blake3::keyed_hash(key, current.lock().hash?.as_bytes()).into()))
+        });
+        hashes.collect()
+    }
+
     /// Returns whether no password is configured.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -12,6 +12,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use serde::{Deserialize, Serialize};
 use sojourn_files::pem::{self, PemError};
 use sojourn_files::text;
+use sojourn_files::trust::TrustStore;
 use tokio::sync::watch;
 
 use super::identity::PeerIdentity;
@@ -23,7 +24,7 @@ pub use crate::compat::security_tls::*;
 
 use super::tls_error::{file_error, unusable_files_error};
 use super::tls_material::TlsMaterial;
-use super::trust::{TrustStore, is_crl_signed_by_any_ca};
+use super::trust::{TrustSummary, is_crl_signed_by_any_ca};
 use crate::env::Clock;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -65,6 +66,7 @@ struct TlsConfigs {
     server_config_without_client_auth: Arc<ServerConfig>,
     tls_material: Arc<TlsMaterial>,
     validity_ms: RangeInclusive<u64>,
+    trust_summary: Arc<TrustSummary>,
 }
 
 impl NodeTls {
@@ -81,10 +83,10 @@ impl NodeTls {
         let certified = read_certified_key(&files.cert_file, &files.key_file)?;
         let certificate_chain = certified.cert.clone();
         check_local_certificate_identity(&files.cert_file, &certificate_chain, cluster_id, own_identity)?;
-        let trust_store = Arc::new(load_trust_store(files, &certificate_chain)?);
+        let (trust_store, trust_summary) = load_trust_store(files, &certificate_chain)?;
         let validity_ms = certificate_chain.first().map_or(0..=0, |leaf| own_certificate::validity_ms(leaf));
         let tls_material = Arc::new(TlsMaterial {
-            trust_store,
+            trust_store: Arc::new(trust_store),
             certificate_chain,
             certified_key: Arc::new(certified.into()),
             clock,
@@ -97,6 +99,7 @@ impl NodeTls {
             ),
             tls_material,
             validity_ms,
+            trust_summary: Arc::new(trust_summary),
         };
         let configs = Arc::new(watch::Sender::new(loaded));
         Ok(Self { configs, cluster_id: Arc::from(cluster_id) })
@@ -170,6 +173,13 @@ impl NodeTls {
         self.configs.borrow().validity_ms.clone()
     }
 
+    /// Unstable. Returns the CAs and revocations that are in effect.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn trust_summary(&self) -> Arc<TrustSummary> {
+        self.configs.borrow().trust_summary.clone()
+    }
+
     /// Returns the number of whole days until the node's certificate expires.
     #[must_use]
     pub fn days_until_certificate_expiry(&self) -> u64 {
@@ -214,7 +224,10 @@ fn check_local_certificate_identity(
     }
 }
 
-fn load_trust_store(files: &TlsFiles, own_chain: &[CertificateDer<'static>]) -> Result<TrustStore, TlsError> {
+fn load_trust_store(
+    files: &TlsFiles,
+    own_chain: &[CertificateDer<'static>],
+) -> Result<(TrustStore, TrustSummary), TlsError> {
     const CA_FILE_DESCRIPTION: &str = "the CA certificate";
     const CRL_FILE_DESCRIPTION: &str = "the certificate revocation list";
 
@@ -225,10 +238,14 @@ fn load_trust_store(files: &TlsFiles, own_chain: &[CertificateDer<'static>]) -> 
             .add(ca_certificate.clone())
             .map_err(|error| file_error(CA_FILE_DESCRIPTION, &files.ca_file, &error))?;
     }
+    let mut summary = TrustSummary::new(&roots);
     let Some(crl_file) = &files.crl_file else {
-        return TrustStore::new(roots, &[]).map_err(unusable_files_error);
+        return Ok((TrustStore::new(roots, &[]).map_err(unusable_files_error)?, summary));
     };
     let crls = read_pem_file(CRL_FILE_DESCRIPTION, crl_file, pem::parse_revocation_lists)?;
+    for crl in &crls {
+        summary.add_crl(crl, &ca_certificates);
+    }
     // An intermediate CA in the node's own chain may also have signed a CRL.
     ca_certificates.extend_from_slice(own_chain);
     // This is only a warning, because the CRL may come from a retired CA, or from an intermediate CA that
@@ -240,7 +257,9 @@ fn load_trust_store(files: &TlsFiles, own_chain: &[CertificateDer<'static>]) -> 
              their certificates"
         );
     }
-    TrustStore::new(roots, &crls).map_err(|error| file_error(CRL_FILE_DESCRIPTION, crl_file, &error))
+    let store =
+        TrustStore::new(roots, &crls).map_err(|error| file_error(CRL_FILE_DESCRIPTION, crl_file, &error))?;
+    Ok((store, summary))
 }
 
 fn read_pem_file<T>(

@@ -8,9 +8,10 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::sign::SingleCertAndKey;
 use rustls::time_provider::TimeProvider;
 use rustls::{ClientConfig, ServerConfig};
+use sojourn_files::trust::TrustStore;
 
 use super::tls_error::{TlsError, unusable_files_error};
-use super::trust::{CrlClientVerifier, TrustStore, crypto_provider};
+use super::trust::{CrlClientVerifier, crypto_provider};
 use crate::env::Clock;
 
 /// The parsed contents of the TLS files, and the clock for validating certificates.

@@ -1,9 +1,6 @@
-//! Verifies certificates against the cluster's CAs and CRLs.
-//!
-//! rustls checks only the first CRL with the issuer's name, and fails the handshake if a different key signed
-//! that CRL. It would therefore ignore an appended CRL, and break the rotation to a new CA with the same
-//! subject. This module checks every CRL instead.
+//! Applies the cluster's CAs and CRLs to client certificates, and summarizes them for comparison between nodes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rustls::client::danger::HandshakeSignatureValid;
@@ -11,92 +8,46 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
-use webpki::{
-    CertRevocationList, EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter, OwnedCertRevocationList,
-    RevocationOptions, RevocationOptionsBuilder, UnknownStatusPolicy,
-};
+use sojourn_files::trust::TrustStore;
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
-/// The cluster's trusted CAs and their certificate revocation lists (CRLs).
+/// Unstable. What a node's CA and CRL files mean, regardless of their order, comments and dates.
+#[doc(hidden)]
 #[derive(Debug)]
-pub(super) struct TrustStore {
-    pub(super) root_certificates: Arc<RootCertStore>,
-    crls: Vec<CertRevocationList<'static>>,
+pub struct TrustSummary {
+    /// The subject, public key and name constraints of each CA. Renewing a CA's certificate changes none of them.
+    pub authorities: BTreeSet<[Vec<u8>; 3]>,
+    /// The issuer and serial number of each revoked certificate, and whether one of the CAs signed its list.
+    pub revocations: BTreeSet<(Vec<u8>, Vec<u8>, bool)>,
 }
 
-impl TrustStore {
-    /// Parses the certificate revocation lists and creates the trust store. If a list is unsupported, the
-    /// error gives its position in `lists`.
-    pub(super) fn new(
-        roots: RootCertStore,
-        lists: &[CertificateRevocationListDer<'_>],
-    ) -> Result<Self, String> {
-        let parse = |(number, list): (usize, &CertificateRevocationListDer<'_>)| {
-            OwnedCertRevocationList::from_der(list).map(Into::into).map_err(|error| {
-                format!(
-                    "CRL {number} is unsupported ({error}); it must be a complete v2 CRL with a CRL number"
-                )
-            })
+impl TrustSummary {
+    pub(super) fn new(roots: &RootCertStore) -> Self {
+        let authorities = roots.roots.iter().map(|root| {
+            let constraints = root.name_constraints.as_deref().unwrap_or_default();
+            [root.subject.to_vec(), root.subject_public_key_info.to_vec(), constraints.to_vec()]
+        });
+        Self { authorities: authorities.collect(), revocations: BTreeSet::new() }
+    }
+
+    pub(super) fn add_crl(
+        &mut self,
+        crl: &CertificateRevocationListDer<'_>,
+        ca_certificates: &[CertificateDer<'_>],
+    ) {
+        let is_signed = is_crl_signed_by_any_ca(crl, ca_certificates);
+        let Ok((_, parsed)) = CertificateRevocationList::from_der(crl) else {
+            // The verifier has its own parser, so the list may still be in effect.
+            self.revocations.insert((crl.to_vec(), Vec::new(), is_signed));
+            return;
         };
-        Ok(Self {
-            root_certificates: Arc::new(roots),
-            crls: (1..).zip(lists).map(parse).collect::<Result<_, _>>()?,
-        })
-    }
-
-    /// Returns whether `chain` leads to a trusted CA and is not revoked. Does not check the extended key
-    /// usage.
-    pub(super) fn is_chain_trusted(&self, chain: &[CertificateDer<'_>], time: UnixTime) -> bool {
-        chain.split_first().is_some_and(|(leaf, intermediates)| {
-            self.verify_chain(leaf, intermediates, time, None).is_ok()
-                && !self.is_revoked(leaf, intermediates, time)
-        })
-    }
-
-    /// Returns whether any CRL revokes a certificate in the chain. A CRL applies only to certificates issued
-    /// by the key that signed the CRL. An expired CRL still applies.
-    fn is_revoked(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        time: UnixTime,
-    ) -> bool {
-        let chain: Vec<_> = intermediates.iter().chain([leaf]).flat_map(EndEntityCert::try_from).collect();
-        // Signature checks are expensive, so skip the CRLs that list none of the chain's serial numbers.
-        let lists_any_serial = |list: &&CertRevocationList<'_>| {
-            chain.iter().any(|certificate| !matches!(list.find_serial(certificate.serial()), Ok(None)))
-        };
-        // Verify against one CRL at a time, because webpki uses only the first CRL that matches the issuer.
-        self.crls.iter().filter(lists_any_serial).any(|list| {
-            let lists = [list];
-            let options = RevocationOptionsBuilder::new(&lists).ok();
-            // One CRL cannot cover every issuer in the chain, so allow certificates with an unknown status.
-            let options =
-                options.map(|options| options.with_status_policy(UnknownStatusPolicy::Allow).build());
-            let verified = self.verify_chain(leaf, intermediates, time, options);
-            matches!(verified, Err(webpki::Error::CertRevoked | webpki::Error::IssuerNotCrlSigner))
-        })
-    }
-
-    fn verify_chain(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        time: UnixTime,
-        revocation: Option<RevocationOptions<'_>>,
-    ) -> Result<(), webpki::Error> {
-        let algorithms = crypto_provider().signature_verification_algorithms.all;
-        let leaf = EndEntityCert::try_from(leaf)?;
-        leaf.verify_for_usage(
-            algorithms,
-            &self.root_certificates.roots,
-            intermediates,
-            time,
-            AcceptAnyKeyUsage,
-            revocation,
-            None,
-        )
-        .map(drop)
+        for revoked in parsed.iter_revoked_certificates() {
+            self.revocations.insert((
+                parsed.issuer().as_raw().to_vec(),
+                revoked.raw_serial().to_vec(),
+                is_signed,
+            ));
+        }
     }
 }
 
@@ -109,16 +60,6 @@ pub(super) fn is_crl_signed_by_any_ca(
     let mut ca_certificates =
         ca_certificates.iter().flat_map(|ca_certificate| X509Certificate::from_der(ca_certificate));
     ca_certificates.any(|(_, ca_certificate)| crl.verify_signature(ca_certificate.public_key()).is_ok())
-}
-
-/// A validator that accepts any extended key usage in a certificate, because the TLS handshake already checks
-/// the usage.
-struct AcceptAnyKeyUsage;
-
-impl ExtendedKeyUsageValidator for AcceptAnyKeyUsage {
-    fn validate(&self, _: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
-        Ok(())
-    }
 }
 
 /// Wraps the standard client certificate verifier with CRL checks, so that a revoked client receives the

@@ -3,6 +3,7 @@
 mod in_sync;
 mod oidc;
 mod page;
+mod settings;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +42,7 @@ impl Metrics {
         self.add_storage_metrics(&mut page, &stats).await;
         self.add_replication_metrics(&mut page, &membership);
         self.add_in_sync_metrics(&mut page, &membership);
+        self.add_settings_metrics(&mut page, &membership);
         self.add_node_metrics(&mut page, &membership);
         page.render()
     }
