@@ -9,13 +9,13 @@ use sojourn_proto::cluster::v1::{
     ListMembersResponse, NodeChange, NodeChangePlan, ServeAloneRequest, ServeAloneResponse,
     SetLogFilterRequest,
 };
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::retry::{AttemptError, try_each_node};
 use crate::runtime;
+use crate::transport::Channel;
 use crate::unary::await_with_timeout;
 
 type ClusterRpcClient = ClusterServiceClient<Channel>;

@@ -54,7 +54,7 @@ impl TlsConfig {
     }
 }
 
-fn read_pem_file(file: &Path) -> Result<String, ConfigError> {
+pub(crate) fn read_pem_file(file: &Path) -> Result<String, ConfigError> {
     let pem = text::read_pem(file)
         .map_err(|error| ConfigError::File { file: text::display_path(file), problem: error.to_string() })?;
     Ok(pem.as_str().to_owned())
@@ -211,6 +211,11 @@ impl ClientConfig {
             validate_endpoint_address(endpoint)?;
         }
         ensure_field_valid("cluster_id", !self.cluster_id.is_empty(), "must not be empty")?;
+        self.validate_request_settings()
+    }
+
+    /// Validates the fields that also apply to a client with an API key.
+    pub(crate) fn validate_request_settings(&self) -> Result<(), ConfigError> {
         ensure_field_valid(
             "region",
             self.region.as_deref() != Some(""),

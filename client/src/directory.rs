@@ -5,7 +5,6 @@ use sojourn_proto::directory::v1::{
     GetPolicyRequest, GetPolicyResponse, ListPoliciesRequest, ListPoliciesResponse, ListSessionsRequest,
     Policy, SessionSummary,
 };
-use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use crate::calls::{EndAllSessionsCall, EndNamespaceCall, EndSessionCall, SetPolicyCall};
@@ -13,6 +12,7 @@ use crate::client::{Client, RequestSettings};
 use crate::error::Error;
 use crate::retry::{AttemptError, try_each_node};
 use crate::runtime;
+use crate::transport::Channel;
 use crate::unary::await_with_timeout;
 
 pub(crate) type PrincipalAndPolicyRpcClient = DirectoryServiceClient<Channel>;

@@ -2,13 +2,13 @@
 
 use sojourn_proto::feed::v1::explain_service_client::ExplainServiceClient;
 use sojourn_proto::feed::v1::{ExplainRequest, ExplainResponse};
-use tonic::transport::Channel;
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::model::SessionId;
 use crate::retry::{AttemptError, try_each_node};
 use crate::routing::RouteTarget;
+use crate::transport::Channel;
 
 impl Client {
     /// Explains how a session reached its current state. The response lists the session's known writes, which

@@ -8,12 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use sojourn_proto::export::v1 as pb;
 use sojourn_proto::export::v1::export_service_client::ExportServiceClient;
-use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
 use crate::client::{Client, ClientInner};
 use crate::error::Error;
 use crate::retry::{AttemptError, RetryLimits, RetryableRequest, run_with_retries};
+use crate::transport::Channel;
 use crate::unary::await_with_timeout;
 
 /// The maximum number of records in one import request.

@@ -24,6 +24,8 @@
 //! Requests are multiplexed over a few long-lived streams per node. Most methods return a request builder:
 //! set options on it, then `.await` it.
 //!
+//! To connect with a URL and an API key instead of a certificate, or to check a CRL, use [`ClientBuilder`].
+//!
 //! A plain [`Client::get`] does not extend a session's idle timeout. Use [`GetCall::touch`] or
 //! [`Client::touch`] to keep the session alive.
 //!
@@ -62,7 +64,7 @@ pub use calls::{
     BatchGetCall, CreateCall, EndAllSessionsCall, EndNamespaceCall, EndSessionCall, GetCall,
     PrincipalReceiptCall, ReceiptCall, RevokeCall, RotateCall, SetPolicyCall, TouchCall, UpdateCall,
 };
-pub use client::Client;
+pub use client::{Client, ClientBuilder};
 pub use config::{ClientConfig, ConfigError, TlsConfig};
 pub use error::{Details, Error, Partial};
 pub use export::Export;

@@ -33,9 +33,10 @@ def crl(cluster: Cluster, *revoked: Path) -> str:
 def expire(cluster: Cluster, node: Node) -> None:
     """Replaces a node's certificate with one whose validity ends now."""
     key = node.directory / "tls/node.key"
-    self_signed = run("openssl", "x509", "-in", certificate_of(node), "-key", key)
+    copy = ["openssl", "x509", "-copy_extensions", "copy"]
+    request = run(*copy, "-x509toreq", "-in", certificate_of(node), "-key", key)
     signer = ["-CA", cluster.data / "authority/ca.pem", "-CAkey", cluster.data / "authority/ca.key"]
-    certificate_of(node).write_text(run("openssl", "x509", *signer, "-days", "0", stdin=self_signed))
+    certificate_of(node).write_text(run(*copy, "-req", *signer, "-days", "0", stdin=request))
 
 
 def certificate_of(node: Node) -> Path:

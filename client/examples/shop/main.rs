@@ -7,6 +7,8 @@
 //! - `SOJOURN_REGION`: the preferred region (default: the region of the first node that responds)
 //! - `SOJOURN_CLUSTER`: the cluster ID (default: `dev`)
 //! - `SOJOURN_CERTS`: a directory with `ca.pem`, `client.pem` and `client.key` (default: `certs`)
+//! - `SOJOURN_URL`, `SOJOURN_API_KEY`: the HTTP port and its key, which replace the four variables above
+//! - `SOJOURN_CA_FILE`, `SOJOURN_CRL_FILE`: the CAs to trust, and their revocation lists (optional)
 //!
 //! ```sh
 //! curl -c jar -b jar -d user=ada localhost:8080/login
@@ -24,7 +26,7 @@ use std::io::Write;
 
 use axum::Router;
 use axum::routing::{delete, get, post};
-use sojourn_client::{Client, SojournStore};
+use sojourn_client::SojournStore;
 use tokio::net::TcpListener;
 use tower_sessions::SessionManagerLayer;
 
@@ -34,7 +36,7 @@ use settings::Settings;
 async fn main() -> Result<(), Box<dyn Error>> {
     let settings = Settings::from_environment()?;
 
-    let client = Client::connect(settings.client).await?;
+    let client = settings.client.connect().await?;
     let region = client.region().to_owned();
     // This example uses plain HTTP on localhost. In production, leave `secure` on.
     let sessions = SessionManagerLayer::new(SojournStore::new(client, "shop")).with_secure(false);

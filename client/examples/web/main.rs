@@ -7,6 +7,8 @@
 //! - `SOJOURN_REGION`: the preferred region (default: the region of the first node that responds)
 //! - `SOJOURN_CLUSTER`: the cluster ID (default: `dev`)
 //! - `SOJOURN_CERTS`: a directory with `ca.pem`, `client.pem` and `client.key` (default: `certs`)
+//! - `SOJOURN_URL`, `SOJOURN_API_KEY`: the HTTP port and its key, which replace the four variables above
+//! - `SOJOURN_CA_FILE`, `SOJOURN_CRL_FILE`: the CAs to trust, and their revocation lists (optional)
 //! - `COOKIE_KEY_FILE`: a file with at least 64 random bytes. If set, the cookie is encrypted. Use the same
 //!   file in every region, and rotate the key regularly (see `CookieKeys`).
 //! - `COOKIE_OVER_HTTP`: if set, a debug build also works on `http://localhost` in Safari.
@@ -31,7 +33,6 @@ use std::io::Write;
 
 use axum::routing::{get, post};
 use axum::{Router, middleware};
-use sojourn_client::Client;
 use sojourn_client::web::{CookieKeys, CookieMode, HalfCloseListener, SessionConfig, SessionLayer};
 use tokio::net::TcpListener;
 
@@ -42,7 +43,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let settings = Settings::from_environment()?;
 
-    let client = Client::connect(settings.client).await?;
+    let client = settings.client.connect().await?;
     let region = client.region().to_owned();
     let mut config = SessionConfig::new("web");
     config.cookie.mode = cookie_mode()?;

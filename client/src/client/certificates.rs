@@ -1,24 +1,25 @@
-//! Reloads the client's TLS certificates at runtime.
+//! Reloads the client's TLS certificates and CRLs at runtime.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use super::{Client, ClientInner};
-use crate::config::{ConfigError, TlsConfig};
+use crate::config::{ConfigError, TlsConfig, read_pem_file};
 use crate::runtime;
+use crate::transport::TlsCredentials;
 
 /// How often the certificate files are checked for changes.
 const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Client {
     /// Replaces the TLS certificates for new connections, in this client and all its clones. Open connections
-    /// are not affected.
+    /// stay open, unless the client checks a CRL and no longer trusts their CA.
     ///
     /// # Errors
     /// Fails if a certificate or the key is invalid. The previous certificates then stay in use.
     pub fn renew_tls(&self, tls: &TlsConfig) -> Result<(), ConfigError> {
-        self.inner.dialer.reload_credentials(tls)
+        self.inner.dialer.update_credentials(|credentials| credentials.set_certificates(tls))
     }
 
     /// Reloads the client's TLS certificates and key when the files `ca`, `cert` or `key` change. The files
@@ -39,6 +40,46 @@ impl Client {
     }
 }
 
+type ApplyPem = fn(&mut TlsCredentials, &str) -> Result<(), ConfigError>;
+
+/// A CA or CRL file whose changes the client applies.
+pub(super) struct FollowedFile {
+    path: PathBuf,
+    content: String,
+    apply: ApplyPem,
+}
+
+impl FollowedFile {
+    pub(super) fn load(
+        path: PathBuf,
+        credentials: &mut TlsCredentials,
+        apply: ApplyPem,
+    ) -> Result<Self, ConfigError> {
+        let content = read_pem_file(&path)?;
+        apply(credentials, &content)?;
+        Ok(Self { path, content, apply })
+    }
+
+    pub(super) async fn follow(mut self, client: Weak<ClientInner>) {
+        loop {
+            tokio::time::sleep(CERTIFICATE_POLL_INTERVAL).await;
+            let Some(client) = client.upgrade() else { return };
+            if let Err(error) = self.reload(&client) {
+                tracing::warn!(%error, "failed to reload a TLS file; keeping its previous content");
+            }
+        }
+    }
+
+    fn reload(&mut self, client: &ClientInner) -> Result<(), ConfigError> {
+        let content = read_pem_file(&self.path)?;
+        if content != self.content {
+            client.dialer.update_credentials(|credentials| (self.apply)(credentials, &content))?;
+            self.content = content;
+        }
+        Ok(())
+    }
+}
+
 async fn reload_tls_on_change(
     client: Weak<ClientInner>,
     [ca, cert, key]: [PathBuf; 3],
@@ -51,7 +92,7 @@ async fn reload_tls_on_change(
         if changed
             && let Err(error) = read.and_then(|loaded| {
                 last_loaded = loaded;
-                inner.dialer.reload_credentials(&last_loaded)
+                inner.dialer.update_credentials(|credentials| credentials.set_certificates(&last_loaded))
             })
         {
             tracing::warn!(%error, "failed to reload TLS certificates; keeping the previous ones");

@@ -6,16 +6,15 @@ use std::time::Duration;
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
 use sojourn_proto::cluster::v1::{GetLayoutRequest, GetStatusRequest, Layout, WatchLayoutRequest};
 use tokio::sync::oneshot;
-use tonic::transport::Channel;
 
-use super::ClientInner;
 use super::routes::RoutingSnapshot;
+use super::{ClientInner, urls};
 use crate::config::ClientConfig;
 use crate::error::{Error, from_unary_failure};
 use crate::retry::{AttemptError, Backoff, RetryLimits, run_with_retries, try_each_node};
 use crate::routing::{NodeIdentity, RouteTarget};
 use crate::runtime::{self, Environment};
-use crate::transport::Dialer;
+use crate::transport::{Channel, Dialer};
 
 /// The maximum backoff before reopening a failed stream of partition layout updates, in milliseconds.
 const RECONNECT_BACKOFF_MS_MAX: u32 = 5_000;
@@ -37,8 +36,13 @@ pub(super) async fn fetch_initial_layout(
         config.endpoints.iter().map(|seed| dialer.create_channel(seed, None)).collect();
     let deadline = runtime::now() + Duration::from_millis(config.request_timeout_ms.into());
     let try_endpoint = |channel| async move {
-        let response =
-            fetch_layout_from_endpoint(channel, config.region.as_deref(), config.message_bytes_max);
+        let response = async {
+            if dialer.uses_api_key() {
+                urls::check_api_key(channel, &config.endpoints).await
+            } else {
+                fetch_layout_from_endpoint(channel, config.region.as_deref(), config.message_bytes_max).await
+            }
+        };
         let attempt_deadline = runtime::now() + Duration::from_millis(config.connect_timeout_ms.into());
         let result = tokio::time::timeout_at(deadline.min(attempt_deadline), response).await;
         result.unwrap_or(Err(Error::DeadlineExceeded)).map_err(AttemptError::classify_endpoint_error)

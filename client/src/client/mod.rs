@@ -1,11 +1,13 @@
 //! The `Client` handle, its session methods, and the state that all requests share.
 
 mod attempt;
+mod builder;
 mod certificates;
 mod layout_watch;
 mod node;
 mod node_selection;
 mod routes;
+mod urls;
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,9 +24,9 @@ use sojourn_proto::session::v1::{Consistency, ReadOptions, WriteOptions};
 use sojourn_proto::token::v1::token_service_client::TokenServiceClient;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use tonic::transport::Channel;
 
 pub(crate) use self::attempt::may_rotation_fail_over;
+pub use self::builder::ClientBuilder;
 use crate::cache::{CacheKey, InvalidateSessionOnDrop, ReadCache};
 use crate::calls::{
     BatchGetCall, CreateCall, GetCall, PrincipalReceiptCall, ReceiptCall, RevokeCall, RotateCall, TouchCall,
@@ -37,7 +39,7 @@ use crate::model::{CausalToken, Changes, SessionId};
 use crate::retry::Backoff;
 use crate::routing::RouteTarget;
 use crate::runtime::{self, Environment};
-use crate::transport::Dialer;
+use crate::transport::{Channel, Dialer};
 use routes::RoutingSnapshot;
 
 /// A client for a Sojourn cluster. See the [crate documentation](crate) for an example.
@@ -106,8 +108,14 @@ impl Client {
     /// # Errors
     /// Fails like [`Client::connect`].
     pub async fn connect_with(config: ClientConfig, connector_and_rng: Environment) -> Result<Self, Error> {
-        config.validate()?;
-        let dialer = Dialer::new(&config, connector_and_rng.connector.clone())?;
+        ClientBuilder::with_certificate(config).environment(connector_and_rng).connect().await
+    }
+
+    async fn start(
+        config: ClientConfig,
+        connector_and_rng: Environment,
+        dialer: Dialer,
+    ) -> Result<Self, Error> {
         let bootstrap = layout_watch::fetch_initial_layout(&config, &connector_and_rng, &dialer).await?;
         let routes = RoutingSnapshot::new(
             &bootstrap.layout,
@@ -129,12 +137,15 @@ impl Client {
             started_at: runtime::now(),
             _shutdown_tx: shutdown_tx,
         });
-        // The task holds only a weak reference, so that it does not keep the client alive.
-        runtime::spawn(layout_watch::watch_layout_until_shutdown(Arc::downgrade(&inner), shutdown_rx));
+        if !inner.dialer.uses_api_key() {
+            // The task holds only a weak reference, so that it does not keep the client alive.
+            runtime::spawn(layout_watch::watch_layout_until_shutdown(Arc::downgrade(&inner), shutdown_rx));
+        }
         Ok(Self { inner })
     }
 
-    /// Returns the region whose nodes this client prefers.
+    /// Returns the region whose nodes this client prefers. With an API key, it is the region of the first node that
+    /// responded, or empty if that node runs an older release.
     #[must_use]
     pub fn region(&self) -> &str {
         &self.inner.preferred_region
@@ -281,6 +292,11 @@ impl Client {
         &self.inner.config.cluster_id
     }
 
+    #[cfg(feature = "tokens")]
+    pub(crate) fn uses_api_key(&self) -> bool {
+        self.inner.dialer.uses_api_key()
+    }
+
     /// Generates a random idempotency key, so that a node can recognize a retried request.
     #[cfg(feature = "tokens")]
     pub(crate) fn new_idempotency_key(&self) -> Bytes {
@@ -366,6 +382,9 @@ impl ClientInner {
     /// Returns a channel to each node for unary requests, in the order in which a request for `target` should
     /// try them.
     fn channels_by_preference(&self, target: RouteTarget) -> Vec<Channel> {
+        if self.dialer.uses_api_key() {
+            return self.url_channels_by_preference();
+        }
         let routes = self.routes();
         let order = routes.table.nodes_by_preference(target, self.next_round_robin_offset());
         order.filter_map(|index| routes.node_pools.get(index)?.unary_channel()).collect()
@@ -376,6 +395,10 @@ impl ClientInner {
     }
 
     fn next_round_robin_offset(&self) -> usize {
+        // URLs are listed in order of preference.
+        if self.dialer.uses_api_key() {
+            return 0;
+        }
         self.round_robin_counter.fetch_add(1, Ordering::Relaxed)
     }
 

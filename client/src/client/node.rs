@@ -1,20 +1,21 @@
 //! The client's connections to one node.
 
+use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use sojourn_proto::metadata;
 use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 use tonic::Status;
-use tonic::transport::Channel;
+use tonic::metadata::MetadataMap;
 
 use crate::config::ClientConfig;
 use crate::error::{Error, from_stream_failure};
 use crate::pipeline::{OutgoingBatches, Pipeline, PipelineLimits};
 use crate::routing::{NodeHealth, NodeIdentity};
 use crate::runtime;
-use crate::transport::Dialer;
+use crate::transport::{Channel, Dialer};
 
 /// The client's connections to one node, and that node's health. Each connection carries one multiplexed
 /// request stream (a pipeline), which is opened on first use.
@@ -32,7 +33,24 @@ pub(super) struct NodeConnectionPool {
 /// One connection to a node, and the multiplexed request stream (pipeline) that currently runs over it.
 struct PooledConnection {
     channel: Channel,
-    pipeline: Mutex<Option<Arc<Pipeline>>>,
+    pipeline: Mutex<Option<Arc<PipelineHandle>>>,
+}
+
+/// Closes a pipeline when neither the pool nor a request in flight uses it anymore.
+pub(super) struct PipelineHandle(Arc<Pipeline>);
+
+impl Deref for PipelineHandle {
+    type Target = Pipeline;
+
+    fn deref(&self) -> &Pipeline {
+        &self.0
+    }
+}
+
+impl Drop for PipelineHandle {
+    fn drop(&mut self) {
+        self.0.abort(Error::unavailable("the stream is no longer in use"));
+    }
 }
 
 impl NodeConnectionPool {
@@ -60,7 +78,7 @@ impl NodeConnectionPool {
 
     /// Returns the next multiplexed request stream (pipeline) to the node, in round-robin order. Opens a new
     /// stream if the chosen connection has no open one.
-    pub(super) fn next_pipeline(&self) -> Option<Arc<Pipeline>> {
+    pub(super) fn next_pipeline(&self) -> Option<Arc<PipelineHandle>> {
         let index =
             self.next_connection_index.fetch_add(1, Ordering::Relaxed).checked_rem(self.connections.len())?;
         let connection = self.connections.get(index)?;
@@ -74,8 +92,24 @@ impl NodeConnectionPool {
             Arc::clone(&pipeline),
             self.response_bytes_max,
         ));
-        *current = Some(Arc::clone(&pipeline));
-        Some(pipeline)
+        Some(Arc::clone(current.insert(Arc::new(PipelineHandle(pipeline)))))
+    }
+
+    /// Replaces a stream to a URL after its node has failed. Load balancers leave open connections where they are,
+    /// so the client would otherwise keep using that node.
+    pub(super) fn rebalance(&self, failed: &Arc<PipelineHandle>) {
+        // A stream that has not opened yet is subject to the connect timeout instead.
+        if failed.node_incarnation().is_none() {
+            return;
+        }
+        for connection in &self.connections {
+            if let Channel::Url(channel) = &connection.channel {
+                connection
+                    .pipeline
+                    .lock()
+                    .take_if(|current| Arc::ptr_eq(current, failed) && channel.reconnect());
+            }
+        }
     }
 
     /// Returns the total number of responses received on the node's current streams.
@@ -91,13 +125,16 @@ impl NodeConnectionPool {
     }
 }
 
-/// Closes the streams to the node. This cannot interrupt a request, because each request in flight holds a
-/// reference to the pool.
-impl Drop for NodeConnectionPool {
-    fn drop(&mut self) {
-        for pipeline in self.connections.iter().filter_map(|connection| connection.pipeline.lock().take()) {
-            pipeline.abort(Error::unavailable("the node is no longer in the layout"));
-        }
+/// Returns a number that differs between the nodes of a cluster, and between the runs of one node. A write is
+/// retried only on a stream with the same number, because only that process remembers its idempotency key.
+fn identify_incarnation(headers: &MetadataMap, may_be_balanced: bool) -> Option<u64> {
+    static NEXT_UNIDENTIFIED: AtomicU64 = AtomicU64::new(1 << 63);
+    let number = |name: &str| headers.get(name)?.to_str().ok()?.parse::<u32>().ok().map(u64::from);
+    match (number(metadata::REPLICA_ID), number(metadata::INCARNATION)) {
+        (Some(replica), Some(incarnation)) => Some((replica << 32) | incarnation),
+        // Older releases send no replica ID, and two nodes can have the same incarnation.
+        _ if may_be_balanced => Some(NEXT_UNIDENTIFIED.fetch_add(1, Ordering::Relaxed)),
+        (_, incarnation) => incarnation,
     }
 }
 
@@ -119,11 +156,11 @@ async fn receive_responses(
     pipeline: &Arc<Pipeline>,
     message_bytes_max: usize,
 ) -> Result<(), Status> {
+    let may_be_balanced = matches!(channel, Channel::Url(_));
     let mut client = SessionServiceClient::new(channel).max_decoding_message_size(message_bytes_max);
     let (outgoing, opened) = OutgoingBatches::new(Arc::clone(pipeline));
     let response = client.pipeline(outgoing).await?;
-    let incarnation = response.metadata().get(metadata::INCARNATION);
-    pipeline.set_node_incarnation(incarnation.and_then(|value| value.to_str().ok()?.parse().ok()));
+    pipeline.set_node_incarnation(identify_incarnation(response.metadata(), may_be_balanced));
     let mut responses = response.into_inner();
     // Allow requests to be sent only now, after `set_node_incarnation` has removed those meant for an earlier
     // incarnation. If this fails, the stream is already broken, and the next read reports that.

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use sojourn_proto::export::v1::export_service_client::ExportServiceClient;
 use sojourn_proto::feed::v1::explain_service_client::ExplainServiceClient;
 use sojourn_proto::feed::v1::feed_service_client::FeedServiceClient;
-use tonic::transport::Channel;
 
 use super::ClientInner;
 use super::node::NodeConnectionPool;
 use crate::routing::{RouteTarget, RoutingTable};
+use crate::transport::Channel;
 
 /// The key prefix of the records that store namespace policies and principals (users). Every node stores
 /// these records. No session key starts with this prefix.

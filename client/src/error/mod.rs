@@ -76,7 +76,7 @@ pub enum Error {
     /// metadata key `missing` names the unmet requirement: `login`, `level` or `age`.
     #[error("login required: {0}")]
     LoginNeeded(Box<Details>),
-    /// The client's certificate was rejected, or the client lacks the role that this request requires.
+    /// The client's certificate or API key was rejected, or the client lacks the role that this request requires.
     #[error("permission denied: {0}")]
     PermissionDenied(Box<Details>),
     /// The node is overloaded or is rate limiting this client, or the client's send queue to it is full.

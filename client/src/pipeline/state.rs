@@ -21,7 +21,7 @@ pub(super) struct PipelineState {
     pub(super) close_error: Option<Error>,
     /// The node's incarnation, a number that increases each time the node restarts. `None` until the stream
     /// opens, or if the node does not report one.
-    pub(super) node_incarnation: Option<u32>,
+    pub(super) node_incarnation: Option<u64>,
 }
 
 /// A reusable slot that tracks one request in flight.
@@ -40,7 +40,7 @@ pub(super) struct QueuedRequest {
     pub(super) size_bytes: usize,
     /// The incarnation (restart counter) that the node must still have for this request to be sent. It is set
     /// on a retried write, which a restarted node would apply a second time.
-    pub(super) required_node_incarnation: Option<u32>,
+    pub(super) required_node_incarnation: Option<u64>,
 }
 
 impl PipelineState {
@@ -75,7 +75,7 @@ impl PipelineState {
 
     /// Returns true if `required_incarnation` differs from the node's current incarnation, which means that
     /// the node has restarted. Returns false if either is `None`.
-    pub(super) fn has_node_incarnation_changed(&self, required_incarnation: Option<u32>) -> bool {
+    pub(super) fn has_node_incarnation_changed(&self, required_incarnation: Option<u64>) -> bool {
         required_incarnation
             .zip(self.node_incarnation)
             .is_some_and(|(required, incarnation)| required != incarnation)

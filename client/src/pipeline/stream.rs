@@ -61,7 +61,7 @@ impl Pipeline {
     pub(crate) async fn send_request(
         &self,
         call: Call,
-        required_incarnation: Option<u32>,
+        required_incarnation: Option<u64>,
         timeout_ms: u32,
         deadline: Instant,
     ) -> PipelineResult {
@@ -92,7 +92,7 @@ impl Pipeline {
 
     /// Records the node's incarnation (restart counter), which the node reports when it accepts the stream.
     /// Fails any queued retry of a write that was first sent before the node restarted.
-    pub(crate) fn set_node_incarnation(&self, incarnation: Option<u32>) {
+    pub(crate) fn set_node_incarnation(&self, incarnation: Option<u64>) {
         let mut state = self.state.lock();
         state.node_incarnation = incarnation;
         let stale = state.cancel_requests_for_restarted_node();
@@ -105,7 +105,7 @@ impl Pipeline {
 
     /// Returns the node's incarnation, a number that increases each time the node restarts. Returns `None`
     /// until the stream is open, or if the node did not report one.
-    pub(crate) fn node_incarnation(&self) -> Option<u32> {
+    pub(crate) fn node_incarnation(&self) -> Option<u64> {
         self.state.lock().node_incarnation
     }
 
@@ -196,7 +196,7 @@ impl Pipeline {
 
     fn enqueue_request(
         &self,
-        required_node_incarnation: Option<u32>,
+        required_node_incarnation: Option<u64>,
         request: Call,
         timeout_ms: u32,
     ) -> Result<(RequestCancelGuard<'_>, oneshot::Receiver<PipelineResult>), PipelineError> {

@@ -13,7 +13,7 @@ pub(crate) enum AttemptError {
     Shed(Error),
     /// The node failed, and a write may have been applied. The second field is that node's incarnation (a
     /// number that increases at each restart), if known.
-    OutcomeUnknown(Error, Option<u32>),
+    OutcomeUnknown(Error, Option<u64>),
 }
 
 /// Ranks attempt errors from least to most informative. When all attempts of a request fail, the caller gets
@@ -41,7 +41,7 @@ impl AttemptError {
 
     /// Classifies the error from a write. Returns `OutcomeUnknown` if the node failed and the write may have
     /// been applied. `incarnation` is the restart counter of the node that received the write.
-    pub(crate) fn classify_write_error(error: Error, incarnation: Option<u32>) -> Self {
+    pub(crate) fn classify_write_error(error: Error, incarnation: Option<u64>) -> Self {
         if may_have_been_applied(&error) {
             Self::classify_possibly_applied_write(error, incarnation)
         } else {
@@ -51,7 +51,7 @@ impl AttemptError {
 
     /// Classifies the error from a write that may have been applied, for example because no response arrived.
     /// A failure of the node or its connection becomes `OutcomeUnknown`.
-    pub(crate) fn classify_possibly_applied_write(error: Error, incarnation: Option<u32>) -> Self {
+    pub(crate) fn classify_possibly_applied_write(error: Error, incarnation: Option<u64>) -> Self {
         match Self::classify_idempotent_request_error(error) {
             Self::Retryable(error) => Self::OutcomeUnknown(error, incarnation),
             other => other,

@@ -1,5 +1,6 @@
 //! Access tokens: requesting them from a node, and verifying them locally.
 
+mod introspections;
 mod proof;
 mod revocations;
 #[cfg(test)]
@@ -13,7 +14,6 @@ use sojourn_proto::token::v1::token_service_client::TokenServiceClient;
 use sojourn_proto::token::v1::{
     GetKeysRequest, GetKeysResponse, IntrospectRequest, MintRequest, MintResponse, RefreshRequest,
 };
-use tonic::transport::Channel;
 
 pub use proof::KeyProof;
 pub use verifier::{Claims, TokenRefused, TokenVerifier};
@@ -21,6 +21,7 @@ pub use verifier::{Claims, TokenRefused, TokenVerifier};
 use crate::client::Client;
 use crate::error::{Details, Error};
 use crate::model::SessionId;
+use crate::transport::Channel;
 
 type TokenRpcClient = TokenServiceClient<Channel>;
 

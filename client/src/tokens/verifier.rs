@@ -10,6 +10,7 @@ use parking_lot::{Mutex, RwLock};
 use serde::Deserialize;
 use tokio::sync::oneshot;
 
+use super::introspections::Introspections;
 use super::proof::{KeyProof, ReplayCache};
 use super::revocations::RevocationList;
 use super::sha256_base64url;
@@ -83,6 +84,9 @@ pub enum TokenRefused {
 /// Verifies access tokens locally, for one namespace and one audience. The verifier follows the change feed,
 /// so it rejects a token as soon as the session's revocation reaches the nearest region.
 ///
+/// An API key cannot reach the feed. With one, every [`Self::confirm`] asks a node, and a token passes
+/// verification only for two seconds afterward.
+///
 /// ```
 /// # use sojourn_client::{Client, Error};
 /// # async fn serve(client: Client, header: &str) -> Result<(), Error> {
@@ -110,6 +114,8 @@ struct VerifierState {
     issuers: RwLock<BTreeSet<String>>,
     verification_keys: RwLock<VerificationKeys>,
     revocations: RwLock<RevocationList>,
+    /// Replaces `revocations` if there is no change feed.
+    introspections: Option<Mutex<Introspections>>,
     replay_cache: Mutex<ReplayCache>,
 }
 
@@ -126,7 +132,11 @@ impl Client {
     /// # Errors
     /// Fails if no node responds in time, or if this client lacks permission to watch the namespace.
     pub async fn token_verifier(&self, namespace: &str, audience: &str) -> Result<TokenVerifier, Error> {
-        let watch = self.watch(namespace).revocations_only().include_user_changes().await?;
+        let watch = if self.uses_api_key() {
+            None
+        } else {
+            Some(self.watch(namespace).revocations_only().include_user_changes().await?)
+        };
         // Subscribe first, so that the feed covers every revocation after the time in this response.
         let response = self.fetch_verification_keys().await?;
         let feed_started_ms =
@@ -141,6 +151,7 @@ impl Client {
             issuers: RwLock::new([format!("sojourn://{}", self.cluster_id())].into()),
             verification_keys: RwLock::new(parse_key_set(&response.jwks)?),
             revocations: RwLock::new(RevocationList::new(feed_started_ms)),
+            introspections: watch.is_none().then(Mutex::default),
             replay_cache: Mutex::default(),
         });
         state.accept_issuer(response.issuer);
@@ -197,12 +208,20 @@ impl TokenVerifier {
 
     /// Asks a node whether a token's session is live, but only if verification would reject the token as
     /// [`TokenRefused::Unconfirmed`]. If the session is live, the token passes verification from then on. For
-    /// any other token, this method returns without a network request.
+    /// any other token, this method returns without a network request. With an API key, it asks about every
+    /// valid token.
     ///
     /// # Errors
     /// Fails if no node responds in time, or if this client lacks permission to read the namespace.
     pub async fn confirm(&self, token: &str) -> Result<(), Error> {
-        let VerifierState { client, namespace, revocations, .. } = &*self.state;
+        let VerifierState { client, namespace, revocations, introspections, .. } = &*self.state;
+        if let Some(introspections) = introspections {
+            if self.decode_and_validate(token).is_ok() {
+                let is_active = client.is_token_active(namespace, token).await?;
+                introspections.lock().record(token, is_active);
+            }
+            return Ok(());
+        }
         // Read this before sending the request, so that a logout or a feed gap during the request invalidates the
         // confirmation.
         let asked_at = revocations.read().position;
@@ -218,7 +237,10 @@ impl TokenVerifier {
 
     fn validate_and_check_revocation(&self, token: &str) -> Result<Claims, TokenRefused> {
         let claims = self.decode_and_validate(token)?;
-        self.state.revocations.read().check_not_revoked(&claims)?;
+        match &self.state.introspections {
+            Some(introspections) => introspections.lock().check(token)?,
+            None => self.state.revocations.read().check_not_revoked(&claims)?,
+        }
         Ok(claims)
     }
 
@@ -275,7 +297,8 @@ impl VerifierState {
         }
     }
 
-    async fn follow_revocations(&self, mut watch: Watch) {
+    async fn follow_revocations(&self, watch: Option<Watch>) {
+        let Some(mut watch) = watch else { return std::future::pending().await };
         loop {
             while let Some(Ok(events)) = watch.next().await {
                 let now_ms = self.client.cluster_clock().now_ms();
@@ -305,6 +328,9 @@ impl VerifierState {
         loop {
             tokio::time::sleep(KEY_REFRESH_INTERVAL).await;
             self.revocations.write().prune_expired(self.client.cluster_clock().now_ms());
+            if let Some(introspections) = &self.introspections {
+                introspections.lock().prune_expired();
+            }
             let response = self.client.fetch_verification_keys().await;
             match response.and_then(|response| Ok((parse_key_set(&response.jwks)?, response.issuer))) {
                 Ok((keys, issuer)) => {

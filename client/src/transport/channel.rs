@@ -1,117 +1,139 @@
-//! Creates gRPC channels that run over the client's `Connector` and TLS.
+//! The channel that all gRPC clients send their requests through.
 
-use std::collections::BTreeMap;
-use std::io;
+use std::collections::HashMap;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use hyper_util::rt::TokioIo;
-use parking_lot::RwLock;
-use rustls::pki_types::ServerName;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
-use tonic::transport::{Channel, Endpoint, Uri};
-use tower::service_fn;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use sojourn_proto::metadata;
+use tokio::time::Instant;
+use tonic::body::Body;
+use tonic::codegen::http::header::AUTHORIZATION;
+use tonic::codegen::http::{HeaderValue, Request, Response};
+use tonic::{Code, Status, transport};
+use tonic_types::{ErrorDetails, StatusExt};
+use tower::{Service, ServiceExt};
 
-use super::connector::{Connection, Connector};
-use super::identity::ExpectedNodeIdentity;
-use super::tls::TlsCredentials;
-use crate::config::{ClientConfig, ConfigError, TlsConfig};
+use crate::config::{ConfigError, ensure_field_valid};
+use crate::runtime;
 
-/// How long a connection may be idle before the client sends an HTTP/2 keepalive ping.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the client waits for the response to a keepalive ping before it closes the connection.
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
-const HEADER_LIST_BYTES_MAX: u32 = 16 << 10;
-const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// The path prefixes of the services on the HTTP port.
+const API_KEY_SERVICES: [&str; 3] = ["/sojourn.session.", "/sojourn.directory.", "/sojourn.token."];
+/// The minimum time between two replacements of a connection, so that an outage causes no handshake storm.
+const RECONNECT_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-type TlsConnection = TlsStream<Box<dyn Connection>>;
+/// The `Authorization` header for an API key.
+#[derive(Clone)]
+pub(crate) struct ApiKey(HeaderValue);
 
-/// Creates mTLS gRPC channels to nodes.
-pub(crate) struct Dialer {
-    connector: Arc<dyn Connector>,
-    credentials: Arc<RwLock<Arc<TlsCredentials>>>,
-    cluster_id: String,
-    connect_timeout: Duration,
-    address_overrides: BTreeMap<String, String>,
-}
-
-impl Dialer {
-    /// Creates a dialer and parses its certificates. It does not connect yet.
-    ///
-    /// # Errors
-    /// Fails if a certificate or the key is invalid.
-    pub(crate) fn new(config: &ClientConfig, connector: Arc<dyn Connector>) -> Result<Self, ConfigError> {
-        Ok(Self {
-            connector,
-            credentials: Arc::new(RwLock::new(Arc::new(TlsCredentials::parse(&config.tls)?))),
-            cluster_id: config.cluster_id.clone(),
-            connect_timeout: Duration::from_millis(config.connect_timeout_ms.into()),
-            address_overrides: config.address_overrides.clone(),
-        })
-    }
-
-    /// Replaces the certificates for all new connections, including reconnections of existing channels.
-    ///
-    /// # Errors
-    /// Fails if a certificate or the key is invalid. The previous certificates then stay in use.
-    pub(crate) fn reload_credentials(&self, tls: &TlsConfig) -> Result<(), ConfigError> {
-        let renewed = Arc::new(TlsCredentials::parse(tls)?);
-        *self.credentials.write() = renewed;
-        Ok(())
-    }
-
-    /// Returns a channel that connects on first use and reconnects after a failure. If `region_and_name` is
-    /// set, the server's certificate must name that node.
-    pub(crate) fn create_channel(&self, address: &str, region_and_name: Option<(String, String)>) -> Channel {
-        let target = self.address_overrides.get(address).map_or(address, String::as_str).to_owned();
-        let expected = ExpectedNodeIdentity { cluster_id: self.cluster_id.clone(), region_and_name };
-        let connector = self.connector.clone();
-        let timeout = self.connect_timeout;
-        let credentials = self.credentials.clone();
-        endpoint_with_http2_settings().connect_with_connector_lazy(service_fn(move |_: Uri| {
-            let connector = connector.clone();
-            let target = target.clone();
-            // Read the credentials for each connection, so that a reconnection uses reloaded certificates.
-            let tls = credentials.read().client_config_for(expected.clone());
-            async move {
-                let tls = TlsConnector::from(Arc::new(tls.map_err(io::Error::other)?));
-                let secure = sojourn_net::connect_with_retry_after_stall(timeout, || {
-                    connect_tls(&*connector, &tls, &target)
-                });
-                secure.await.map(TokioIo::new).map_err(|error| {
-                    io::Error::new(error.kind(), format!("cannot connect to {target}: {error}"))
-                })
+impl ApiKey {
+    /// Ignores surrounding whitespace, such as the line break at the end of a file.
+    pub(crate) fn parse(key: &str) -> Result<Self, ConfigError> {
+        let key = key.trim();
+        ensure_field_valid("api_key", !key.is_empty(), "is missing; pass one, or set SOJOURN_API_KEY")?;
+        match HeaderValue::try_from(format!("Bearer {key}")) {
+            Ok(mut header) if key.bytes().all(|byte| byte.is_ascii_graphic()) => {
+                // This keeps it out of `Debug` output and HTTP/2 compression tables.
+                header.set_sensitive(true);
+                Ok(Self(header))
             }
-        }))
+            _ => Err(ConfigError::Invalid {
+                field: "api_key",
+                problem: "contains spaces, control characters or non-ASCII characters".to_owned(),
+            }),
+        }
     }
 }
 
-async fn connect_tls(
-    connector: &dyn Connector,
-    tls: &TlsConnector,
-    target: &str,
-) -> io::Result<TlsConnection> {
-    let stream = connector.connect(target).await?;
-    tls.connect(tls_server_name(target), stream).await
+/// A channel that connects on first use, and reconnects after a failure.
+#[derive(Clone)]
+pub(crate) enum Channel {
+    /// Leads to a node's gRPC port.
+    Node(transport::Channel),
+    /// Leads to an HTTP port. Behind a load balancer, each connection or stream may reach a different node.
+    Url(Arc<UrlChannel>),
+    /// Rejects every request, because the API key must go only to the configured URLs.
+    NeedsCertificate,
 }
 
-fn endpoint_with_http2_settings() -> Endpoint {
-    // This URL only sets the authority of requests. The custom connector dials the real address and adds TLS.
-    Endpoint::from_static("http://node.sojourn.internal")
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .http2_max_header_list_size(HEADER_LIST_BYTES_MAX)
-        .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
-        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-        .keep_alive_while_idle(true)
+pub(crate) struct UrlChannel {
+    key: ApiKey,
+    create: Box<dyn Fn() -> transport::Channel + Send + Sync>,
+    /// The channel for new requests, and the earliest time at which it may be replaced.
+    current: Mutex<(transport::Channel, Instant)>,
 }
 
-/// Returns the TLS server name (SNI) for `target`. It is only a hint, because a node is identified by the URI
-/// in its certificate.
-fn tls_server_name(target: &str) -> ServerName<'static> {
-    let host = sojourn_net::split_address(target).map_or(target, |(host, _)| host);
-    ServerName::try_from(host.to_owned())
-        .unwrap_or(ServerName::IpAddress(std::net::Ipv4Addr::LOCALHOST.into()))
+impl Channel {
+    pub(super) fn for_url(
+        key: ApiKey,
+        create: impl Fn() -> transport::Channel + Send + Sync + 'static,
+    ) -> Self {
+        let current = Mutex::new((create(), runtime::now()));
+        Self::Url(Arc::new(UrlChannel { key, create: Box::new(create), current }))
+    }
+}
+
+impl UrlChannel {
+    /// Makes later requests use a new connection, so that a load balancer can choose another node. Requests in
+    /// flight continue. Returns false if the connection is too new to be replaced.
+    pub(crate) fn reconnect(&self) -> bool {
+        let mut current = self.current.lock();
+        let now = runtime::now();
+        let is_due = now >= current.1;
+        if is_due {
+            *current = ((self.create)(), now + RECONNECT_INTERVAL_MIN);
+        }
+        is_due
+    }
+
+    async fn send(self: Arc<Self>, mut request: Request<Body>) -> Result<Response<Body>, transport::Error> {
+        request.headers_mut().insert(AUTHORIZATION, self.key.0.clone());
+        let channel = self.current.lock().0.clone();
+        let response = channel.oneshot(request).await?;
+        if response
+            .headers()
+            .get(metadata::REASON)
+            .is_some_and(|it| it == "NOT_READY" || it == "STORE_FAILED")
+        {
+            self.reconnect();
+        }
+        Ok(response)
+    }
+}
+
+impl Service<Request<Body>> for Channel {
+    type Response = Response<Body>;
+    type Error = transport::Error;
+    type Future = BoxFuture<'static, Result<Response<Body>, transport::Error>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        match self {
+            Self::Node(channel) => channel.poll_ready(cx),
+            Self::Url(_) | Self::NeedsCertificate => Poll::Ready(Ok(())),
+        }
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let path = request.uri().path();
+        match self {
+            Self::Node(channel) => Box::pin(channel.call(request)),
+            Self::Url(channel) if API_KEY_SERVICES.iter().any(|prefix| path.starts_with(prefix)) => {
+                Box::pin(channel.clone().send(request))
+            }
+            Self::Url(_) | Self::NeedsCertificate => {
+                Box::pin(std::future::ready(Ok(certificate_required(path).into_http())))
+            }
+        }
+    }
+}
+
+fn certificate_required(path: &str) -> Status {
+    let method = path.rsplit('.').next().unwrap_or(path);
+    let message = format!(
+        "{method} needs a client certificate; an API key reaches only sessions, users, policies and tokens"
+    );
+    let details = ErrorDetails::with_error_info("UNSUPPORTED_REQUEST", "sojourn", HashMap::new());
+    Status::with_error_details(Code::PermissionDenied, message, details)
 }

@@ -2,8 +2,14 @@
 
 mod channel;
 mod connector;
+mod dialer;
 mod identity;
+mod revocation;
 mod tls;
+mod url;
 
-pub(crate) use channel::Dialer;
+pub(crate) use channel::{ApiKey, Channel};
 pub use connector::{Connection, Connector, TcpConnector};
+pub(crate) use dialer::{Authentication, Dialer};
+pub(crate) use tls::TlsCredentials;
+pub(crate) use url::Url;

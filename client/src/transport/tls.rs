@@ -1,40 +1,69 @@
-//! Mutual TLS 1.3. A node is identified by the URI in its certificate instead of a host name, so its address
-//! can change freely.
+//! The client's TLS settings. On the gRPC port, a node is identified by the URI in its certificate instead of a
+//! host name, so its address can change freely.
 
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, DigitallySignedStruct, OtherError, RootCertStore, SignatureScheme};
 use sojourn_files::pem::{self, PemError};
+use sojourn_files::trust::TrustStore;
 
 use super::identity::ExpectedNodeIdentity;
 use crate::config::{ConfigError, TlsConfig};
 
-/// The client's trusted CAs, certificate and key, parsed once for all handshakes.
-#[derive(Debug)]
+/// The client's trusted CAs, CRLs, certificate and key, parsed once for all handshakes.
+///
+/// A setter that fails changes nothing. Its error names the field, but never includes its content.
+#[derive(Clone)]
 pub(crate) struct TlsCredentials {
-    trusted_roots: RootCertStore,
-    client_certificate: Arc<SingleCertAndKey>,
-    crypto_provider: Arc<CryptoProvider>,
+    trusted_roots: Arc<RootCertStore>,
+    crls: Arc<[CertificateRevocationListDer<'static>]>,
+    /// Combines the two fields above. It is `None` without CRLs.
+    crl_checker: Option<Arc<TrustStore>>,
+    client_certificate: Option<Arc<SingleCertAndKey>>,
 }
 
 impl TlsCredentials {
-    /// Parses the PEM-encoded certificates and key.
-    ///
-    /// # Errors
-    /// Fails if any of them is invalid. The error names the field, but never includes its content.
-    pub(crate) fn parse(tls: &TlsConfig) -> Result<Self, ConfigError> {
-        let mut trusted_roots = RootCertStore::empty();
-        for ca_certificate in parse_certificates("tls.ca_pem", &tls.ca_pem)? {
-            trusted_roots
-                .add(ca_certificate)
-                .map_err(|_| invalid_field_error("tls.ca_pem", "is not a valid CA certificate"))?;
+    /// Creates credentials that trust no server.
+    pub(crate) fn empty() -> Self {
+        Self {
+            trusted_roots: Arc::new(RootCertStore::empty()),
+            crls: Arc::default(),
+            crl_checker: None,
+            client_certificate: None,
         }
+    }
+
+    pub(crate) fn set_ca(&mut self, pem: &str) -> Result<(), ConfigError> {
+        self.set_trust(parse_roots(pem)?, self.crls.clone())
+    }
+
+    pub(crate) fn set_system_cas(&mut self) -> Result<(), ConfigError> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        if roots.is_empty() {
+            return Err(invalid_field_error(
+                "ca_file",
+                "is required, because this system has no CA certificates",
+            ));
+        }
+        self.set_trust(roots, self.crls.clone())
+    }
+
+    pub(crate) fn set_crls(&mut self, pem: &str) -> Result<(), ConfigError> {
+        let crls =
+            pem::parse_revocation_lists(pem).map_err(|error| invalid_field_error("crl_file", error))?;
+        self.set_trust((*self.trusted_roots).clone(), crls.into())
+    }
+
+    /// Replaces the CAs, the certificate and the key.
+    pub(crate) fn set_certificates(&mut self, tls: &TlsConfig) -> Result<(), ConfigError> {
+        let roots = parse_roots(&tls.ca_pem)?;
         let chain = parse_certificates("tls.cert_pem", &tls.cert_pem)?;
         let key = pem::parse_private_key(&tls.key_pem)
             .map_err(|error| invalid_field_error("tls.key_pem", error))?;
@@ -44,31 +73,64 @@ impl TlsCredentials {
                 error,
             )
         })?;
-        let crypto_provider = Arc::new(ring::default_provider());
-        Ok(Self { trusted_roots, client_certificate: Arc::new(client_certificate.into()), crypto_provider })
+        self.set_trust(roots, self.crls.clone())?;
+        self.client_certificate = Some(Arc::new(client_certificate.into()));
+        Ok(())
     }
 
-    /// Builds the TLS configuration for a connection to the node that has `expected_identity`.
-    ///
-    /// # Errors
-    /// Fails only if the crypto provider lacks TLS 1.3, which the `ring` provider supports.
-    pub(crate) fn client_config_for(
+    fn set_trust(
+        &mut self,
+        roots: RootCertStore,
+        crls: Arc<[CertificateRevocationListDer<'static>]>,
+    ) -> Result<(), ConfigError> {
+        let store = TrustStore::new(roots, &crls).map_err(|error| invalid_field_error("crl_file", error))?;
+        self.trusted_roots = store.root_certificates.clone();
+        self.crl_checker = (!crls.is_empty()).then(|| Arc::new(store));
+        self.crls = crls;
+        Ok(())
+    }
+
+    /// Returns true if there are no CRLs, or if `chain` leads to a trusted CA and none of them revokes it.
+    pub(super) fn passes_crl_check(&self, chain: &[CertificateDer<'_>], time: UnixTime) -> bool {
+        self.crl_checker.as_ref().is_none_or(|store| store.is_chain_trusted(chain, time))
+    }
+
+    /// Builds the TLS configuration for one connection. Without an expected node, it verifies the host name, and
+    /// also allows TLS 1.2 for load balancers.
+    pub(super) fn client_config(
         &self,
-        expected_identity: ExpectedNodeIdentity,
+        expected_node: Option<ExpectedNodeIdentity>,
     ) -> Result<rustls::ClientConfig, rustls::Error> {
-        let verifier = NodeCertificateVerifier {
-            trusted_roots: self.trusted_roots.clone(),
-            crypto_provider: self.crypto_provider.clone(),
-            expected_identity,
+        let crypto_provider = Arc::new(ring::default_provider());
+        let trusted_roots = self.trusted_roots.clone();
+        let builder = rustls::ClientConfig::builder_with_provider(crypto_provider.clone());
+        let builder = match expected_node {
+            Some(expected_identity) => {
+                let verifier = NodeCertificateVerifier { trusted_roots, crypto_provider, expected_identity };
+                builder
+                    .with_protocol_versions(&[&rustls::version::TLS13])?
+                    .dangerous()
+                    .with_custom_certificate_verifier(Arc::new(verifier))
+            }
+            None => builder.with_safe_default_protocol_versions()?.with_root_certificates(trusted_roots),
         };
-        let mut config = rustls::ClientConfig::builder_with_provider(self.crypto_provider.clone())
-            .with_protocol_versions(&[&rustls::version::TLS13])?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_client_cert_resolver(self.client_certificate.clone());
+        let mut config = match self.client_certificate.clone() {
+            Some(certificate) => builder.with_client_cert_resolver(certificate),
+            None => builder.with_no_client_auth(),
+        };
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(config)
     }
+}
+
+fn parse_roots(pem: &str) -> Result<RootCertStore, ConfigError> {
+    let mut roots = RootCertStore::empty();
+    for certificate in parse_certificates("tls.ca_pem", pem)? {
+        roots
+            .add(certificate)
+            .map_err(|_| invalid_field_error("tls.ca_pem", "is not a valid CA certificate"))?;
+    }
+    Ok(roots)
 }
 
 fn parse_certificates(field: &'static str, text: &str) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
@@ -83,7 +145,7 @@ fn invalid_field_error(field: &'static str, problem: impl ToString) -> ConfigErr
 /// name. Both checks run during the handshake, before the client sends any request.
 #[derive(Debug)]
 struct NodeCertificateVerifier {
-    trusted_roots: RootCertStore,
+    trusted_roots: Arc<RootCertStore>,
     crypto_provider: Arc<CryptoProvider>,
     expected_identity: ExpectedNodeIdentity,
 }

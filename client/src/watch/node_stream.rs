@@ -4,9 +4,9 @@ use futures::stream::{BoxStream, Stream, StreamExt};
 use sojourn_proto::feed::v1 as pb;
 use sojourn_proto::feed::v1::feed_service_client::FeedServiceClient;
 use tonic::Streaming;
-use tonic::transport::Channel;
 
 use crate::error::{Error, from_unary_failure};
+use crate::transport::Channel;
 
 /// An item from one node's change feed stream.
 pub(super) enum NodeStreamEvent {

@@ -67,5 +67,6 @@ mod terminal_escaping;
 mod tokens;
 mod tower_sessions;
 mod unresponsive_node;
+mod url_client;
 mod wait_for_peers;
 mod web;

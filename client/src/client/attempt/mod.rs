@@ -46,7 +46,7 @@ struct RoutedRequest<'c> {
 struct NodePinnedForRetries {
     node_pool: Arc<NodeConnectionPool>,
     /// The node's incarnation (a number that increases at each restart) when it received the write, if known.
-    node_incarnation: Option<u32>,
+    node_incarnation: Option<u64>,
 }
 
 impl Client {
@@ -162,7 +162,7 @@ impl ClientInner {
     async fn attempt_at_node(
         &self,
         node: &NodeConnectionPool,
-        required_incarnation: Option<u32>,
+        required_incarnation: Option<u64>,
         call: &Call,
         settings: RequestSettings,
     ) -> Result<Reply, AttemptError> {
@@ -181,6 +181,10 @@ impl ClientInner {
                 let error = from_wire(error);
                 if indicates_unhealthy_node(&error) {
                     node.health.record_failure(self.uptime(), error.retry_after_ms());
+                    // More handshakes would only add to an overload.
+                    if !matches!(error, Error::Overloaded(_)) {
+                        node.rebalance(&pipeline);
+                    }
                 }
                 return Err(match is_write(call) {
                     true => AttemptError::classify_write_error(error, pipeline.node_incarnation()),
@@ -206,6 +210,9 @@ impl ClientInner {
         let is_unresponsive = pipeline.is_closed() || pipeline.received_response_count() == responses_before;
         if is_unresponsive && !matches!(attempt_error, AttemptError::NonRetryable(_)) {
             node.health.record_failure(self.uptime(), 0);
+            if !matches!(attempt_error, AttemptError::Shed(_)) {
+                node.rebalance(&pipeline);
+            }
         }
         Err(attempt_error)
     }
