@@ -2,13 +2,14 @@
 
 use std::path::PathBuf;
 
-const FILES: [&str; 8] = [
+const FILES: [&str; 9] = [
     "sojourn/session/v1/session.proto",
     "sojourn/cluster/v1/cluster.proto",
     "sojourn/directory/v1/directory.proto",
     "sojourn/feed/v1/feed.proto",
     "sojourn/export/v1/export.proto",
     "sojourn/token/v1/token.proto",
+    "sojourn/access/v1/access.proto",
     "sojourn/replication/v1/replication.proto",
     "sojourn/membership/v1/membership.proto",
 ];

@@ -32,6 +32,7 @@
 //! For tower and axum applications, the `web` feature adds cookie session middleware in the `web` module. The
 //! `tower-sessions` feature adds [`SojournStore`], a store for the crate of that name.
 
+mod access;
 mod backoff;
 mod cache;
 mod calls;
@@ -87,6 +88,8 @@ pub use watch::{
 /// ([`Client::explain`]).
 pub use sojourn_proto::feed::v1 as feed_types;
 
+/// Protobuf messages of the access service, used by [`Client::create_api_key`] and related methods.
+pub use sojourn_proto::access::v1 as access_types;
 /// Protobuf messages of the cluster service, used by [`Client::status`] and related methods.
 pub use sojourn_proto::cluster::v1 as cluster_types;
 /// Protobuf messages of the export service, used by [`Client::export`] and [`Client::import`].

@@ -484,6 +484,8 @@ impl RunningNode {
             access: access.clone(),
             id_keys,
         });
+        // Operators can use a node that is not ready, so the stored revocations must apply before its ports serve.
+        access.load_cluster_rules().await;
         grpc_api.request_service().redis_key_service().configure(RedisKeySettings {
             strict_consistency: extensions.redis.strict_consistency,
             lazy_ttl_refresh: extensions.redis.lazy_ttl_refresh,

@@ -94,6 +94,14 @@ pub mod token {
     }
 }
 
+/// The cluster's API keys, grants and Redis key prefix rules.
+pub mod access {
+    /// Version 1.
+    pub mod v1 {
+        tonic::include_proto!("sojourn.access.v1");
+    }
+}
+
 /// The internal node-to-node replication protocol.
 pub mod replication {
     /// Version 1.

@@ -62,8 +62,8 @@ pub struct RedisKeyPrefixConfig {
 }
 
 /// The rule that decides whether a deleted Redis key can be written again. The docs call it the logout rule,
-/// because it keeps a late write from restoring a session after a logout.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// because it keeps a late write from restoring a session after a logout. Stricter rules sort later.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WriteAfterDeleteRule {
     /// A deleted key can always be written again, as in Redis.

@@ -6,6 +6,7 @@
 //! Start with `services.rs`, which assembles the services, and then read `session_service.rs`.
 
 mod access;
+mod access_service;
 mod caller;
 mod cluster_service;
 mod compat;

@@ -11,6 +11,7 @@ use sojourn_config::{Config, KeyFiles};
 use sojourn_membership::{MembershipHandle, MembershipWatch};
 use sojourn_model::session::ReplicaId;
 use sojourn_model::tokens::TokenIssuer;
+use sojourn_proto::access::v1::access_service_server::AccessServiceServer;
 use sojourn_proto::cluster::v1::DiskKey;
 use sojourn_proto::cluster::v1::cluster_service_server::ClusterServiceServer;
 use sojourn_proto::cluster::v1::region_service_server::RegionServiceServer;
@@ -25,13 +26,16 @@ use sojourn_service::access::AccessControl;
 use sojourn_service::coordinator::{CoordinatorDependencies, RequestCoordinator};
 use sojourn_service::readiness::{ReadinessMonitor, Verdict};
 use sojourn_service::service::tokens::{AccessTokenService, HttpOperations, TokenEndpoints};
-use sojourn_service::service::{ChangeFeedService, RecordExportService, SessionRequestService};
+use sojourn_service::service::{
+    AccessRuleService, ChangeFeedService, RecordExportService, SessionRequestService,
+};
 use sojourn_storage::engine::Engine;
 use sojourn_storage::store::Store;
 use tokio::sync::watch;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 
+use super::access_service::AccessServiceImpl;
 use super::caller::mark_as_internal;
 use super::cluster_service::{ClusterServiceImpl, DiskAndIdKeyInfo};
 use super::directory::DirectoryServiceImpl;
@@ -110,6 +114,7 @@ pub struct GrpcApi {
     readiness_for_health_checks: Arc<Readiness>,
     tls: NodeTls,
     log_filter_handle: Option<Arc<LoggingHandle>>,
+    access_rules: Arc<AccessRuleService>,
     feed: Arc<ChangeFeedService>,
     exports: Arc<RecordExportService>,
     tokens: AccessTokenService,
@@ -152,9 +157,11 @@ impl GrpcApi {
             &parts.id_keys,
         );
         let service = Arc::new(service);
+        let access_rules = AccessRuleService::start(service.clone(), parts.access.clone(), &parts.key_secret);
         let readiness = ReadinessMonitor::start(
             coordinator.clone(),
             parts.replication.clone(),
+            parts.access.clone(),
             parts.tls.clone(),
             parts.endings.stopping.clone(),
         );
@@ -178,6 +185,7 @@ impl GrpcApi {
             readiness_for_health_checks: parts.serving,
             tls: parts.tls,
             log_filter_handle: parts.logs,
+            access_rules,
             feed: Arc::new(ChangeFeedService::new(service.clone())),
             exports: Arc::new(RecordExportService::new(service.clone(), &parts.key_secret)),
             tokens: AccessTokenService::new(service, parts.tokens),
@@ -252,13 +260,22 @@ impl GrpcApi {
         })
     }
 
-    /// Returns routes for `ClusterService` and `ExplainService`, which the web console calls in-process.
+    /// Returns routes for the services that the web console calls in-process.
     /// Their requests need no identity and no grant.
     #[must_use]
     pub fn console_routes(&self) -> Routes {
         let explanations = ExplainServiceServer::new(ExplainServiceImpl::new(self.handler.clone()));
         Routes::new(InterceptedService::new(self.cluster_service(), mark_as_internal))
             .add_service(InterceptedService::new(explanations, mark_as_internal))
+            .add_service(InterceptedService::new(self.access_service(), mark_as_internal))
+    }
+
+    fn access_service(&self) -> AccessServiceServer<AccessServiceImpl> {
+        AccessServiceServer::new(AccessServiceImpl {
+            handler: self.handler.clone(),
+            rules: self.access_rules.clone(),
+        })
+        .max_decoding_message_size(self.handler.message_bytes_max)
     }
 
     fn cluster_service(&self) -> ClusterServiceServer<ClusterServiceImpl> {
@@ -312,6 +329,7 @@ impl GrpcApi {
             .application_routes()
             .add_service(cluster)
             .add_service(region)
+            .add_service(self.access_service())
             .add_service(feeds)
             .add_service(explanations)
             .add_service(exports)

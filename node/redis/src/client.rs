@@ -29,7 +29,7 @@ use super::failover::AnnouncementSchedule;
 use super::keyspace::{CommitEffects, RecentlyReadKeys, Shards, Transaction, WritePlanner};
 use super::overload::OverloadDetector;
 use super::protocol::{CommandLimits, Reply};
-use super::rules::{KeyPrefixCounter, KeyPrefixRules};
+use super::rules::{CurrentRules, KeyPrefixCounter};
 use super::script::{ScriptCache, ScriptConcurrencyLimiter};
 use super::stats::ServerInfoStats;
 
@@ -43,9 +43,7 @@ const BUFFER_BYTES_EXEMPT_FROM_BUDGET: usize = 128 << 10;
 pub(super) struct SharedServerState {
     pub(super) key_service: Arc<RedisKeyService>,
     pub(super) env: Environment,
-    pub(super) key_rules: KeyPrefixRules,
-    /// Equal on nodes that give a command the same meaning.
-    pub(super) rules_hash: u64,
+    pub(super) key_rules: CurrentRules,
     pub(super) created_key_counts_by_prefix: Mutex<KeyPrefixCounter>,
     pub(super) write_after_logout_reporter: WriteAfterLogoutReporter,
     /// The number of outdated entries that this node has dropped from Spring's expiration indexes.
@@ -196,7 +194,7 @@ impl ClientContext {
     #[inline]
     pub(super) fn new_write_planner(&self) -> WritePlanner<'_> {
         WritePlanner {
-            key_rules: &self.server_state.key_rules,
+            key_rules: self.server_state.key_rules.load(),
             created_key_counts_by_prefix: &self.server_state.created_key_counts_by_prefix,
             recently_read_keys: &self.recently_read_keys,
             selected_database: self.selected_database,

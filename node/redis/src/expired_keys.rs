@@ -58,7 +58,7 @@ impl KeyEventNotifier {
                 // The key was renamed, or deleted through another node. A session keeps its event, because a global
                 // logout emits no other.
                 if key.stored_status() == RedisKeyStatus::Deleted
-                    && client.server_state.key_rules.write_after_delete_rule(&name)
+                    && client.server_state.key_rules.load().prefixes.write_after_delete_rule(&name)
                         == WriteAfterDeleteRule::Always
                 {
                     return Ok(Some(None));

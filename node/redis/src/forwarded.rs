@@ -5,12 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
-use sojourn_config::{RedisConfig, WriteAfterDeleteRule};
+use sojourn_config::WriteAfterDeleteRule;
 use sojourn_model::session::RedisKeyGeneration;
 use sojourn_proto::replication::v1 as pb;
 use sojourn_replication::{ExecutedCommands, RedisCommandHandler};
 use sojourn_service::service::keys::{RedisFastPathContext, UnacknowledgedWrites};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::client::{ClientContext, SharedServerState};
 use super::commands::Command;
@@ -21,10 +20,6 @@ use super::protocol::ProtocolVersion;
 pub(super) const FORWARDED_COMMAND_BYTES_MAX: usize = 64 << 10;
 /// Once a batch's replies have this size, its remaining commands are declined, so that the replies fit a message.
 const REPLY_BYTES_PER_BATCH_MAX: usize = 512 << 10;
-
-pub(super) fn hash_rules(config: &RedisConfig) -> u64 {
-    xxh3_64(format!("{:?}", (&config.namespace, &config.prefixes)).as_bytes())
-}
 
 fn encode_generation(generation: RedisKeyGeneration) -> pb::KeyGeneration {
     pb::KeyGeneration { epoch: generation.major_version_hlc, renewal: generation.minor_version }
@@ -43,7 +38,7 @@ impl ClientContext {
             parts: parts.to_vec(),
             database,
             is_resp3: version == ProtocolVersion::Resp3,
-            rules_hash: self.server_state.rules_hash,
+            rules_hash: self.server_state.key_rules.load().hash,
             read_generation: last_read.map(encode_generation),
             wants_events: self.server_state.key_event_notifier.has_subscribers(),
             ..Default::default()
@@ -51,7 +46,9 @@ impl ClientContext {
     }
 
     pub(super) fn apply_effects_of_forwarded_command(&self, name: &[u8], reply: &pb::RedisReply) {
-        if self.server_state.key_rules.write_after_delete_rule(name) == WriteAfterDeleteRule::IfSeenAbsent {
+        if self.server_state.key_rules.load().prefixes.write_after_delete_rule(name)
+            == WriteAfterDeleteRule::IfSeenAbsent
+        {
             let generation = reply.read_generation.map(decode_generation);
             self.recently_read_keys.lock().record_read(self.selected_database, name, generation);
         }
@@ -66,7 +63,8 @@ impl ClientContext {
 
 impl RedisCommandHandler for SharedServerState {
     fn run_commands(self: Arc<Self>, commands: Vec<pb::RedisCommand>) -> Option<ExecutedCommands> {
-        if commands.iter().any(|command| command.rules_hash != self.rules_hash) {
+        let rules_hash = self.key_rules.load().hash;
+        if commands.iter().any(|command| command.rules_hash != rules_hash) {
             return None;
         }
         let mut replies = Vec::with_capacity(commands.len());
@@ -109,7 +107,7 @@ impl SharedServerState {
         read_history.record_read(database, &name, forwarded.read_generation.map(decode_generation));
         let read_history = Mutex::new(read_history);
         let mut planner = WritePlanner {
-            key_rules: &self.key_rules,
+            key_rules: self.key_rules.load(),
             created_key_counts_by_prefix: &self.created_key_counts_by_prefix,
             recently_read_keys: &read_history,
             selected_database: database,

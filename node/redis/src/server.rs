@@ -24,10 +24,9 @@ use super::connection::{Connection, handshake_deadline};
 use super::discards::WriteAfterLogoutReporter;
 use super::events::KeyEventNotifier;
 use super::failover::parse_departure_notice;
-use super::forwarded;
 use super::listener::{IncomingConnection, RedisListener};
 use super::protocol::CommandLimits;
-use super::rules::KeyPrefixRules;
+use super::rules::CurrentRules;
 use super::script::{ScriptCache, ScriptConcurrencyLimiter};
 use super::stats::ServerInfoStats;
 
@@ -93,10 +92,9 @@ impl RedisServer {
             _ => format!("{}.{database}", config.namespace),
         };
         let shared = SharedServerState {
+            key_rules: CurrentRules::new(config, redis_key_service.access_control().clone()),
             key_service: redis_key_service,
             env: env.clone(),
-            key_rules: KeyPrefixRules::new(&config.prefixes),
-            rules_hash: forwarded::hash_rules(config),
             created_key_counts_by_prefix: parking_lot::Mutex::default(),
             abandoned_expirations: 0.into(),
             write_after_logout_reporter: WriteAfterLogoutReporter::default(),

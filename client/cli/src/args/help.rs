@@ -16,7 +16,7 @@ pub(super) const COMMANDS_BY_HELP_HEADING: [(&str, &[&str]); 7] = [
     ("Monitoring", &["status", "doctor", "top", "members", "layout"]),
     ("Cluster management", &["prepare", "context", "node", "region", "size", "kubernetes"]),
     ("Backup and migration", &["backup", "restore", "namespace", "import", "export"]),
-    ("Security", &["access", "api-key", "audit", "keys"]),
+    ("Security", &["access", "api-key", "redis-rule", "audit", "keys"]),
     ("Testing and shell setup", &["soak", "bench", "completions", "manual"]),
 ];
 
@@ -24,7 +24,7 @@ const LOCAL_CLUSTER_FLAGS: &[&str] = &["data", "context"];
 
 /// The cluster selection flags that each command's help shows, as `(command path, flag names)` pairs. A
 /// command that is not listed shows all of those flags.
-const VISIBLE_CLUSTER_FLAGS_BY_COMMAND: [(&str, &[&str]); 23] = [
+const VISIBLE_CLUSTER_FLAGS_BY_COMMAND: &[(&str, &[&str])] = &[
     ("up", &["data"]),
     ("bench", &["data"]),
     ("link", LOCAL_CLUSTER_FLAGS),
@@ -43,8 +43,7 @@ const VISIBLE_CLUSTER_FLAGS_BY_COMMAND: [(&str, &[&str]); 23] = [
     ("namespace key", &[]),
     ("import", &[]),
     ("export", &[]),
-    ("access", &[]),
-    ("api-key", &["data"]),
+    ("access test", &[]),
     ("audit", &[]),
     ("completions", &[]),
     ("manual", &[]),

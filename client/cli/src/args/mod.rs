@@ -1,5 +1,6 @@
 //! The command-line arguments of every `sojourn` command.
 
+mod access_request;
 mod api_key;
 mod audit;
 mod backup;
@@ -14,6 +15,7 @@ mod kubernetes;
 mod namespace;
 mod node_change;
 mod prepare;
+mod redis_rule;
 mod session;
 mod size;
 
@@ -26,13 +28,14 @@ use sojourn_bench::soak::args::SoakArgs;
 use sojourn_toolkit::args::access::{ClusterSelectionArgs, ContextCommand};
 use sojourn_toolkit::output::Format;
 
+pub(crate) use self::access_request::{AccessChangeArgs, AccessRequestArgs};
 pub(crate) use self::api_key::{ApiKeyArgs, ApiKeyCommand};
 pub(crate) use self::audit::AuditCommand;
 pub(crate) use self::backup::{BackupArgs, RestoreArgs};
 pub(crate) use self::cluster::{DemoArgs, LinkCommand, NodeCommand, NodeSelectionArgs, StatusArgs, UpArgs};
 pub(crate) use self::directory::{PolicyArgs, PolicyCommand, PolicySetArgs, PrincipalArgs, PrincipalCommand};
 pub(crate) use self::feed::{ArchiveArgs, ExplainArgs, FeedConnectionArgs, WatchArgs};
-pub(crate) use self::grants::AccessCommand;
+pub(crate) use self::grants::{AccessCommand, AccessTestArgs};
 pub(crate) use self::help::build_cli_parser;
 pub(crate) use self::import::{
     ExportCommand, ExportRedisArgs, ImportCommand, ImportRedisArgs, MassDeletion, MigrationArgs,
@@ -46,6 +49,7 @@ pub(crate) use self::node_change::{
     DrainNodeArgs, MembershipChangeFlags, RegionCommand, RemoveNodeArgs, ReplaceNodeArgs, ReweightNodeArgs,
 };
 pub(crate) use self::prepare::PrepareClusterFilesArgs;
+pub(crate) use self::redis_rule::RedisRuleCommand;
 pub(crate) use self::session::{
     AuthArgs, CounterAndSetChangeArgs, CreateArgs, GetArgs, RevocationReceiptArgs, RevokeArgs, RotateArgs,
     SessionArgs, SessionCommand, SessionIdArg, SetAttributesArgs, TouchArgs, UnsetAttributesArgs,
@@ -116,11 +120,14 @@ pub(crate) enum Command {
     Backup(BackupArgs),
     /// Restore backups into a cluster, or verify them.
     Restore(RestoreArgs),
-    /// Test an access control (grants) file.
+    /// Set, revoke, list and test the grants of clients.
     #[command(subcommand)]
     Access(AccessCommand),
     /// Create, list and revoke API keys for the HTTP port.
     ApiKey(ApiKeyArgs),
+    /// Set and list the logout rules for Redis key prefixes.
+    #[command(subcommand)]
+    RedisRule(RedisRuleCommand),
     /// Verify that an audit log has not been tampered with.
     #[command(subcommand)]
     Audit(AuditCommand),

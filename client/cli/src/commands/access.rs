@@ -1,16 +1,73 @@
-//! The `sojourn access` command, which tests a grants file offline.
+//! The `sojourn access` command, which manages the cluster's grants and tests a grants file.
 
 use serde_json::json;
+use sojourn_client::Client;
+use sojourn_client::access_types::{Grant, ListGrantsRequest, SetGrantsRequest};
 use sojourn_node::access::{Grants, METHOD_ROLES, Role, resolve_method_path, role_for_method};
+use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;
-use sojourn_toolkit::output::Output;
+use sojourn_toolkit::output::{Output, Table};
 
-use crate::args::AccessCommand;
+use crate::args::{AccessCommand, AccessTestArgs};
+
+pub(crate) async fn run(
+    resolve_target: impl FnOnce() -> Result<ClusterLocation, CliError>,
+    command: AccessCommand,
+    output: &Output,
+) -> Result<(), CliError> {
+    let (client, grants, change) = match command {
+        AccessCommand::Test(args) => return test(args, output),
+        AccessCommand::List(request) => {
+            return list(&request.connect(&resolve_target()?).await?, output).await;
+        }
+        AccessCommand::Set { client, grant, change } => (client, Some(grant), change),
+        AccessCommand::Revoke { client, change } => (client, Some(Vec::new()), change),
+        AccessCommand::Reset { client, change } => (client, None, change),
+    };
+    let request = SetGrantsRequest {
+        client: client.clone(),
+        grants: grants.iter().flatten().map(|text| parse_grant(text)).collect(),
+        reset: grants.is_none(),
+    };
+    let response = change.connect(&resolve_target()?).await?.set_grants(request).await?;
+    output.print_line(match grants.as_deref() {
+        None => format!("client {client} follows the grants file again, or has full access if there is none"),
+        Some([]) => format!("revoked all grants of client {client}"),
+        Some(grants) => format!("client {client} now has only {}", grants.join(", ")),
+    });
+    change.report(&response, json!({ "client": client, "grants": grants }), output)
+}
+
+/// The node validates the parts.
+fn parse_grant(text: &str) -> Grant {
+    let (role, namespace) = text.split_once(':').unwrap_or((text, ""));
+    Grant { role: role.to_owned(), namespace: namespace.to_owned() }
+}
+
+async fn list(cluster: &Client, output: &Output) -> Result<(), CliError> {
+    let format_grant =
+        |Grant { role, namespace }| if namespace.is_empty() { role } else { format!("{role}:{namespace}") };
+    let mut table = Table::new(["CLIENT", "SOURCE", "GRANTS"]);
+    let mut clients = Vec::new();
+    for entry in cluster.list_grants(ListGrantsRequest {}).await?.clients {
+        let grants: Vec<String> = entry.grants.into_iter().map(format_grant).collect();
+        let source = if entry.from_cluster { "cluster" } else { "node" };
+        clients.push(json!({ "client": entry.client, "source": source, "grants": grants }));
+        table.add_row([
+            entry.client,
+            source.to_owned(),
+            if grants.is_empty() { "none".to_owned() } else { grants.join(",") },
+        ]);
+    }
+    output.print_table(&table);
+    output.print_json(&json!({ "clients": clients }));
+    Ok(())
+}
 
 /// Prints whether a grants file (the access control rules) allows a client to call a gRPC method. Returns an
 /// error if access is denied.
-pub(crate) fn run(command: AccessCommand, output: &Output) -> Result<(), CliError> {
-    let AccessCommand::Test { client, method: name, argument, namespace, grants: path } = command;
+fn test(args: AccessTestArgs, output: &Output) -> Result<(), CliError> {
+    let AccessTestArgs { client, method: name, argument, namespace, grants: path } = args;
     let namespace = argument.or(namespace);
     let grants =
         Grants::read(&path).map_err(|error| CliError::Other(format!("{}: {error}", path.display())))?;

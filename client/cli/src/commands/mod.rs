@@ -1,7 +1,9 @@
 //! The CLI's commands, one per module, and the helpers that they share.
 
 pub(crate) mod access;
+mod access_request;
 pub(crate) mod api_key;
+mod api_key_file;
 pub(crate) mod archive;
 pub(crate) mod audit;
 pub(crate) mod completions;
@@ -19,6 +21,7 @@ pub(crate) mod node;
 pub(crate) mod policy;
 pub(crate) mod principal;
 mod receipt;
+pub(crate) mod redis_rule;
 pub(crate) mod region;
 pub(crate) mod session;
 mod session_format;

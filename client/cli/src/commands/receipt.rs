@@ -9,7 +9,7 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
 /// The value of the `--wait` option that makes a command wait until every region has applied a revocation.
-const ALL_REGIONS_KEYWORD: &str = "all";
+pub(super) const ALL_REGIONS_KEYWORD: &str = "all";
 
 /// The regions that must apply a revocation before the command returns.
 pub(super) enum AwaitedRegions {

@@ -15,14 +15,16 @@ use crate::env::Spawn;
 /// The maximum number of logouts that continue without a sender. No connection or stream limit covers them.
 const ABANDONED_LOGOUTS_MAX: usize = 1_024;
 
-const LOGOUT_METHODS: [&str; 4] = [
+const LOGOUT_METHODS: [&str; 6] = [
     "/sojourn.session.v1.SessionService/Revoke",
     "/sojourn.directory.v1.DirectoryService/EndSession",
     "/sojourn.directory.v1.DirectoryService/EndAllSessions",
     "/sojourn.directory.v1.DirectoryService/EndNamespace",
+    "/sojourn.access.v1.AccessService/RevokeApiKey",
+    "/sojourn.access.v1.AccessService/SetGrants",
 ];
 
-/// Returns whether the gRPC method at `path` is a logout.
+/// Returns whether the gRPC method at `path` is a logout, or can revoke access.
 pub fn is_logout_method(path: &str) -> bool {
     LOGOUT_METHODS.contains(&path)
 }

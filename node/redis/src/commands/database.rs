@@ -76,7 +76,9 @@ impl ClientContext {
         let count = self.server_state.key_service.count_keys(&permit);
         let counted = SessionRequestService::run_audited(&permit, count).await?;
         Ok(Reply::Array(vec![
-            Reply::Integer(self.server_state.key_rules.stores_all_key_names_with_prefix(prefix).into()),
+            Reply::Integer(
+                self.server_state.key_rules.load().prefixes.stores_all_key_names_with_prefix(prefix).into(),
+            ),
             Reply::Integer(i64::try_from(counted.keys_without_stored_name).unwrap_or(i64::MAX)),
         ]))
     }
@@ -158,7 +160,12 @@ impl ClientContext {
     ) -> CommandResult<(Vec<Reply>, Option<Key>)> {
         let scanned = self.server_state.key_service.scan_keys(permit, after, count).await?;
         if scanned.keys_without_stored_name > 0
-            && !self.server_state.key_rules.stores_all_key_names_with_prefix(&literal_prefix(pattern))
+            && !self
+                .server_state
+                .key_rules
+                .load()
+                .prefixes
+                .stores_all_key_names_with_prefix(&literal_prefix(pattern))
         {
             return fail_with_reply(
                 "ERR this pattern may match keys whose names are not stored; set `listed = true` in a \

@@ -25,7 +25,7 @@ use super::late_login::find_late_login;
 use super::principal::{extract_principal_from_hash_field, extract_principal_from_value};
 use super::read_history::RecentlyReadKeys;
 use super::spring;
-use crate::rules::{KeyPrefixCounter, KeyPrefixRules};
+use crate::rules::{KeyPrefixCounter, RulesSnapshot};
 
 /// The rules for whether a deleted key can be written again, ordered by the code (1 to 3) that a key's record
 /// stores at creation. Code 0 means that the key was created before data format version 6.
@@ -63,7 +63,7 @@ pub(crate) struct CommitEffects {
 /// Converts a transaction's in-memory changes to storage writes. Depending on a key's `after_delete` setting,
 /// it discards a write that would bring back a logged-out session.
 pub(crate) struct WritePlanner<'a> {
-    pub(crate) key_rules: &'a KeyPrefixRules,
+    pub(crate) key_rules: RulesSnapshot,
     pub(crate) created_key_counts_by_prefix: &'a Mutex<KeyPrefixCounter>,
     /// The version of each key that this connection last read. It is used to detect a write to a key that was
     /// deleted after the read. Such a write is discarded if the key is configured with `after_delete =
@@ -88,7 +88,7 @@ impl WritePlanner<'_> {
     pub(super) fn plan_key_write(&mut self, key: &mut KeyInTransaction<'_>) -> Option<RedisKeyWrite> {
         let edits = &key.pending_changes;
         if (edits.was_read_before_write || edits.is_deleted)
-            && self.key_rules.write_after_delete_rule(key.name) == WriteAfterDeleteRule::IfSeenAbsent
+            && self.key_rules.prefixes.write_after_delete_rule(key.name) == WriteAfterDeleteRule::IfSeenAbsent
         {
             let saw_content = key.stored_state.has_content && !edits.is_deleted;
             self.recently_read_keys.lock().record_read(
@@ -206,7 +206,7 @@ impl WritePlanner<'_> {
             return Some(WriteAfterDeleteRule::Never);
         }
         if !key.exists() && !key.stored_state.has_content
-            || self.key_rules.write_after_delete_rule(key.name) != WriteAfterDeleteRule::IfSeenAbsent
+            || self.key_rules.prefixes.write_after_delete_rule(key.name) != WriteAfterDeleteRule::IfSeenAbsent
             || sojourn_model::injected_bug!(StaleSaveIsStored)
         {
             return None;
@@ -221,13 +221,15 @@ impl WritePlanner<'_> {
 
     fn is_final_spring_logout(&self, name: &[u8], content: &KeyContent<'_>) -> bool {
         spring::is_logged_out_session(name, content)
-            && self.key_rules.write_after_delete_rule(name) == WriteAfterDeleteRule::Never
+            && self.key_rules.prefixes.write_after_delete_rule(name) == WriteAfterDeleteRule::Never
     }
 
     fn write_after_delete_rule(&self, name: &[u8], content: Option<&KeyContent<'_>>) -> WriteAfterDeleteRule {
         match content {
-            Some(KeyContent::String(value)) => self.key_rules.write_after_delete_rule_for_value(name, value),
-            _ => self.key_rules.write_after_delete_rule(name),
+            Some(KeyContent::String(value)) => {
+                self.key_rules.prefixes.write_after_delete_rule_for_value(name, value)
+            }
+            _ => self.key_rules.prefixes.write_after_delete_rule(name),
         }
     }
 
@@ -248,7 +250,7 @@ impl WritePlanner<'_> {
             ttl_ms + u64::from(ttl_ms == UNLIMITED_TIMEOUT_MS)
         });
         let principal = self.extract_principal(key, &content, generation_cause.is_some());
-        let merges_json = !is_collection && self.key_rules.merges_json_members(key.name);
+        let merges_json = !is_collection && self.key_rules.prefixes.merges_json_members(key.name);
         let (action, mut changes, ttl) = match generation_cause {
             None => {
                 let ttl = match ttl_ms {
@@ -261,7 +263,7 @@ impl WritePlanner<'_> {
                     None => TtlChange::Set(UNLIMITED_TIMEOUT_MS),
                 };
                 let changes = Changes {
-                    set_auth: find_late_login(self.key_rules, key, &content, principal.as_deref())
+                    set_auth: find_late_login(&self.key_rules.prefixes, key, &content, principal.as_deref())
                         .or_else(|| build_auth_state_if_user_changed(key, principal)),
                     ..diff_against_stored_content(key, content, merges_json)
                 };
@@ -289,7 +291,7 @@ impl WritePlanner<'_> {
         let has_name = generation_cause.is_none() && key.stored_state.storage_flags.stores_key_name;
         if !has_name
             && key.name.len() <= STORED_KEY_NAME_BYTES_MAX
-            && self.key_rules.should_store_key_name(key.name)
+            && self.key_rules.prefixes.should_store_key_name(key.name)
         {
             let name = Value { kind: ValueKind::Data, bytes: Bytes::copy_from_slice(key.name) };
             changes.set_attributes.push((KEY_NAME_ATTRIBUTE.into(), name));
@@ -307,7 +309,7 @@ impl WritePlanner<'_> {
         let rule = self.write_after_delete_rule(key.name, Some(content));
         // This is only a statistic, so skip the key instead of waiting for the lock.
         if rule == WriteAfterDeleteRule::Always
-            && !self.key_rules.has_configured_after_delete_rule(key.name)
+            && !self.key_rules.prefixes.has_configured_after_delete_rule(key.name)
             && let Some(mut families) = self.created_key_counts_by_prefix.try_lock()
         {
             families.record_created_key(key.name);
@@ -350,12 +352,12 @@ impl WritePlanner<'_> {
         match content {
             KeyContent::String(value) => extract_principal_from_value(
                 value,
-                self.key_rules.paths_to_username_field(key.name, Some(value)),
+                self.key_rules.prefixes.paths_to_username_field(key.name, Some(value)),
             ),
             KeyContent::Hash(_) if self.is_final_spring_logout(key.name, content) => Some(String::new()),
             KeyContent::Hash(fields) => {
                 let (field, path) =
-                    self.key_rules.paths_to_username_field(key.name, None).first()?.split_first()?;
+                    self.key_rules.prefixes.paths_to_username_field(key.name, None).first()?.split_first()?;
                 if !is_new_generation
                     && !key.pending_changes.is_content_fully_replaced
                     && !key.pending_changes.changed_fields_or_members.contains(field.as_bytes())

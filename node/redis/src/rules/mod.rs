@@ -2,20 +2,26 @@
 //! the key is listed.
 //!
 //! Each setting is resolved independently. The first configured prefix that matches the key and defines the
-//! setting wins. If there is none, the built-in rule of the key's session library applies.
+//! setting wins, unless a cluster rule with a prefix at least as long does so too. If there is neither,
+//! the built-in rule of the key's session library applies.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
 mod builtin;
+mod current;
 mod families;
 mod id_format;
 #[cfg(test)]
 mod tests;
 mod user_paths;
 
+pub(crate) use self::current::{CurrentRules, RulesSnapshot};
 pub(crate) use self::families::KeyPrefixCounter;
 
+use std::collections::BTreeMap;
+
 use sojourn_config::{RedisKeyPrefixConfig, WriteAfterDeleteRule};
+use sojourn_service::access::RedisRule;
 
 use self::builtin::SessionLibrary;
 use self::user_paths::FrameworkUserIdPaths;
@@ -42,6 +48,16 @@ impl KeyPrefixRules {
             is_listable_by_prefix: SettingByKeyPrefix::new(configured, |prefix| Some(prefix.listed)),
             framework_user_id_paths: FrameworkUserIdPaths::new(),
         }
+    }
+
+    pub(crate) fn with_cluster_rules(mut self, cluster: &BTreeMap<String, RedisRule>) -> Self {
+        for (prefix, rule) in cluster {
+            self.after_delete_rule_by_prefix.insert(prefix, rule.after_delete);
+            self.json_merge_enabled_by_prefix.insert(prefix, rule.json);
+            self.user_field_path_by_prefix.insert(prefix, rule.principal.as_deref().map(split_dotted_path));
+            self.is_listable_by_prefix.insert(prefix, rule.listed);
+        }
+        self
     }
 
     /// Returns the rule that decides whether the key `name` can be written again after it is deleted. The
@@ -122,6 +138,13 @@ impl<T> SettingByKeyPrefix<T> {
     ) -> Self {
         let entry = |prefix: &RedisKeyPrefixConfig| Some((prefix.starts_with.clone(), setting(prefix)?));
         Self(configured.iter().filter_map(entry).collect())
+    }
+
+    /// Adds a value that overrides those of equal and shorter prefixes.
+    fn insert(&mut self, prefix: &str, value: Option<T>) {
+        let Some(value) = value else { return };
+        let overridden = self.0.iter().position(|(other, _)| prefix.starts_with(other));
+        self.0.insert(overridden.unwrap_or(self.0.len()), (prefix.to_owned(), value));
     }
 
     fn get(&self, name: &[u8]) -> Option<&T> {

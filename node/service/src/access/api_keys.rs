@@ -1,20 +1,16 @@
-//! API keys, which identify a client on the HTTP port as a certificate does on the gRPC port.
+//! API keys and their file. A key identifies a client on the HTTP port as a certificate does on the gRPC port.
 //!
 //! The keys file stores only a SHA-256 hash of each key. A fast hash is enough, because a key has 256 random
 //! bits and cannot be guessed. For the same reason, wrong keys are not delayed like wrong passwords.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
-use std::sync::Arc;
 
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use sojourn_base::config_error::ConfigError;
 use sojourn_base::security::identity::is_valid_name;
-use sojourn_base::status::{Failure, Reason};
-
-use super::AccessControl;
 
 /// The start of every key, which lets secret scanners recognize it.
 const KEY_PREFIX: &str = "sjk_";
@@ -94,8 +90,7 @@ impl ApiKeyFile {
         let mut ids = BTreeSet::new();
         let mut hashes = BTreeSet::new();
         for (number, key) in (1..).zip(&self.keys) {
-            let is_hash = key.sha256.len() == SHA256_HEX_DIGITS
-                && key.sha256.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
+            let is_hash = is_sha256_hex(&key.sha256);
             let checks = [
                 ("id", is_valid_name(&key.id) && ids.insert(&key.id), "a unique name from [a-z0-9_.-]"),
                 ("client", is_valid_name(&key.client), "1 to 64 characters from [a-z0-9_.-]"),
@@ -113,52 +108,11 @@ impl ApiKeyFile {
     }
 }
 
-/// The client of each valid key, by the key's hash. Lookups compare only hashes, so their timing reveals
-/// nothing about a key.
-pub(super) type ClientsByKeyHash = BTreeMap<String, Arc<str>>;
-
-/// An API key that was valid when a request presented it.
-#[derive(Clone)]
-pub struct AuthenticatedApiKey {
-    /// The client that the key identifies.
-    pub client: Arc<str>,
-    hash: String,
+pub(crate) fn is_sha256_hex(text: &str) -> bool {
+    text.len() == SHA256_HEX_DIGITS && text.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-impl AccessControl {
-    /// Replaces the valid API keys. The change applies immediately, including to open streams.
-    pub fn replace_api_keys(&self, file: &ApiKeyFile) {
-        let clients = file.keys.iter().map(|key| (key.sha256.clone(), key.client.as_str().into()));
-        *self.api_keys.write() = clients.collect();
-        self.grants_change_sender.send_replace(());
-        self.record_reload("api_keys");
-    }
-
-    /// Identifies the client of an API key. `key` is `None` if the request presented none.
-    ///
-    /// # Errors
-    /// Fails with `BAD_API_KEY`. An unknown key is audited.
-    pub fn authenticate_api_key(&self, key: Option<&[u8]>) -> Result<AuthenticatedApiKey, Failure> {
-        let Some(hash) = key.map(hash_key) else {
-            let message = "the request has no API key; send the header `Authorization: Bearer KEY`";
-            return Err(Failure::new(Reason::BadApiKey, message));
-        };
-        let client = self.api_keys.read().get(&hash).cloned();
-        client.map(|client| AuthenticatedApiKey { client, hash }).ok_or_else(|| {
-            self.record_denial("", "API key", "", Reason::BadApiKey.as_str());
-            Failure::new(Reason::BadApiKey, "the API key is unknown to this node, or was revoked")
-        })
-    }
-
-    /// Waits until `key` no longer identifies its client, and returns the error for its open requests.
-    pub async fn wait_until_api_key_revoked(&self, key: &AuthenticatedApiKey) -> Failure {
-        let is_revoked = || self.api_keys.read().get(&key.hash) != Some(&key.client);
-        self.wait_for_grants_condition(|| is_revoked().then_some(())).await;
-        Failure::new(Reason::BadApiKey, "the API key was revoked")
-    }
-}
-
-fn hash_key(key: &[u8]) -> String {
+pub(super) fn hash_key(key: &[u8]) -> String {
     to_hex(digest(&SHA256, key).as_ref())
 }
 

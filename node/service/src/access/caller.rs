@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use sojourn_base::status::{Failure, Reason};
 
@@ -49,6 +48,7 @@ impl Caller {
         priority: RequestPriority,
         namespace: &str,
     ) -> Result<(), Failure> {
+        self.require_cluster_rules()?;
         let Some((client, grants)) = self.client_and_grants() else { return Ok(()) };
         self.check_grant(client, &grants, method, role, namespace)?;
         self.check_client_rate_limit(client, &grants, priority)
@@ -144,6 +144,7 @@ impl Caller {
 
     /// Checks that the client has `role` in `namespace`, without counting a request against its rate limit.
     pub fn require_role(&self, method: &str, role: Role, namespace: &str) -> Result<(), Failure> {
+        self.require_cluster_rules()?;
         let Some((client, grants)) = self.client_and_grants() else { return Ok(()) };
         self.check_grant(client, &grants, method, role, namespace)
     }
@@ -156,10 +157,15 @@ impl Caller {
         role: Role,
         namespace: &str,
     ) -> Result<(), Failure> {
-        if grants.allows(client, role, Some(namespace)) {
+        let namespace = (role != Role::Operate).then_some(namespace);
+        if grants.allows(client, role, namespace) {
             return Ok(());
         }
-        Err(self.access_control.deny_request(client, method, role, Some(namespace)))
+        Err(self.access_control.deny_request(client, method, role, namespace))
+    }
+
+    fn require_cluster_rules(&self) -> Result<(), Failure> {
+        if self.client_name.is_some() { self.access_control.require_cluster_rules() } else { Ok(()) }
     }
 
     /// Counts a request against the client's limit on in-flight requests until the returned guard is dropped.
@@ -255,10 +261,6 @@ impl Caller {
 
     /// Returns the client's name and the current grants, or `None` if the caller is unrestricted.
     fn client_and_grants(&self) -> Option<(&str, Arc<Grants>)> {
-        let client = self
-            .client_name
-            .as_deref()
-            .filter(|_| self.access_control.is_grants_file_loaded.load(Ordering::Acquire))?;
-        Some((client, self.access_control.grants.read().clone()?))
+        Some((self.client_name.as_deref()?, self.access_control.grants()?))
     }
 }

@@ -7,10 +7,9 @@ use serde::Deserialize;
 use sojourn_base::config_error::ConfigError;
 use sojourn_base::security::identity::is_valid_name;
 
+use super::cluster_rules::{ClusterRules, Rule};
 use super::methods::Role;
-
-/// The name that matches every client or every namespace.
-const WILDCARD: &str = "*";
+use super::permissions::{Permission, Permissions, WILDCARD, intersect, is_valid_pattern, pattern_matches};
 
 /// The maximum number of entries in the access control (grants) file. Its `grant`, `limit` and `quota`
 /// entries all count.
@@ -56,7 +55,7 @@ struct Grant {
 }
 
 /// A `[[limit]]` entry, which limits a client's requests and connections on each node.
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ClientLimits {
     client: String,
@@ -67,7 +66,7 @@ struct ClientLimits {
 }
 
 /// A `[[quota]]` entry, which limits how much a namespace may store on each node.
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Quota {
     namespace: String,
@@ -77,8 +76,10 @@ pub(super) struct Quota {
 }
 
 /// A validated grants file: each client's roles and limits, and each namespace's quota.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Grants {
+    /// The cluster's grants, which replace all of the file's grants for their clients.
+    cluster_grants_by_client: BTreeMap<String, Vec<Grant>>,
     grants_by_client: BTreeMap<String, Vec<Grant>>,
     limits_by_client: BTreeMap<String, ClientLimits>,
     quotas_by_namespace: BTreeMap<String, Quota>,
@@ -207,7 +208,64 @@ impl Grants {
     }
 
     fn grants_for_client(&self, client: &str) -> impl Iterator<Item = &Grant> {
-        [client, WILDCARD].into_iter().filter_map(|client| self.grants_by_client.get(client)).flatten()
+        let lists = match self.cluster_grants_by_client.get(client) {
+            Some(grants) => [Some(grants), None],
+            None => [client, WILDCARD].map(|client| self.grants_by_client.get(client)),
+        };
+        lists.into_iter().flatten().flatten()
+    }
+
+    /// Returns the grants that are equivalent to having no grants file.
+    pub(crate) fn allow_all() -> Self {
+        let grant = Grant {
+            client: WILDCARD.to_owned(),
+            namespaces: vec![WILDCARD.to_owned()],
+            roles: Role::ALL.to_vec(),
+        };
+        Self { grants_by_client: [(WILDCARD.to_owned(), vec![grant])].into(), ..Self::default() }
+    }
+
+    /// Combines a node's file with the cluster's rules. Returns `None` if neither restricts any client.
+    pub(super) fn combine(file: Option<&Self>, cluster: &ClusterRules) -> Option<Self> {
+        let mut combined = file.cloned().unwrap_or_else(Self::allow_all);
+        let mut changes_by_client = BTreeMap::<&str, Vec<_>>::new();
+        for entry in cluster.entries() {
+            if let Rule::Grants(permissions) = &entry.rule {
+                changes_by_client.entry(&entry.name).or_default().push(permissions.clone());
+            }
+        }
+        changes_by_client.retain(|_, changes| changes.iter().any(Option::is_some));
+        for (client, changes) in changes_by_client {
+            let concurrent =
+                changes.into_iter().map(|change| change.unwrap_or_else(|| combined.permissions(client)));
+            let common = concurrent.reduce(|left, right| intersect(&left, &right)).unwrap_or_default();
+            let grants = common.into_iter().map(|Permission { role, namespaces }| Grant {
+                client: client.to_owned(),
+                namespaces: vec![namespaces],
+                roles: vec![role],
+            });
+            combined.cluster_grants_by_client.insert(client.to_owned(), grants.collect());
+        }
+        (file.is_some() || !combined.cluster_grants_by_client.is_empty()).then_some(combined)
+    }
+
+    /// Returns the clients that have an entry, and whether it is the cluster's.
+    pub(crate) fn clients(&self) -> BTreeMap<&str, bool> {
+        let names = self.grants_by_client.keys().chain(self.cluster_grants_by_client.keys());
+        names.map(|name| (name.as_str(), self.cluster_grants_by_client.contains_key(name))).collect()
+    }
+
+    pub(crate) fn permissions(&self, client: &str) -> Permissions {
+        let mut permissions = Permissions::new();
+        let cluster_wide = [String::new()];
+        for grant in self.grants_for_client(client) {
+            for &role in &grant.roles {
+                let patterns = if role == Role::Operate { &cluster_wide[..] } else { &grant.namespaces };
+                permissions
+                    .extend(patterns.iter().map(|pattern| Permission { role, namespaces: pattern.clone() }));
+            }
+        }
+        permissions
     }
 }
 
@@ -260,11 +318,8 @@ impl Grant {
         if needs_namespaces && self.namespaces.is_empty() {
             return invalid("namespaces", "[]", "at least one namespace, or \"*\" for all namespaces");
         }
-        let is_valid_pattern = |name: &&String| {
-            let name = name.strip_suffix('*').unwrap_or(name);
-            name.is_empty() || is_valid_name(name)
-        };
-        match self.namespaces.iter().find(|name| name.is_empty() || !is_valid_pattern(name)) {
+
+        match self.namespaces.iter().find(|name| !is_valid_pattern(name)) {
             Some(name) => invalid(
                 "namespaces",
                 name,
@@ -275,10 +330,7 @@ impl Grant {
     }
 
     fn matches_namespace(&self, namespace: &str) -> bool {
-        self.namespaces.iter().any(|name| match name.strip_suffix('*') {
-            Some(prefix) => namespace.starts_with(prefix),
-            None => name == namespace,
-        })
+        self.namespaces.iter().any(|pattern| pattern_matches(pattern, namespace))
     }
 }
 

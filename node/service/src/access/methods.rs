@@ -120,6 +120,16 @@ const GRPC_METHODS: &[(&str, Option<Role>, RequestPriority)] = &[
     ("/sojourn.cluster.v1.ClusterService/ChangeNodes", Some(Role::Operate), Normal),
     ("/sojourn.cluster.v1.ClusterService/SetLogFilter", Some(Role::Operate), Normal),
     ("/sojourn.cluster.v1.RegionService/ServeAlone", Some(Role::Operate), Normal),
+    // A change that can widen access needs further roles, which `AccessRuleService` checks.
+    ("/sojourn.access.v1.AccessService/CreateApiKey", Some(Role::Operate), Normal),
+    ("/sojourn.access.v1.AccessService/RevokeApiKey", Some(Role::Operate), Logout),
+    ("/sojourn.access.v1.AccessService/ListApiKeys", Some(Role::Operate), Normal),
+    ("/sojourn.access.v1.AccessService/SetGrants", Some(Role::Operate), Logout),
+    ("/sojourn.access.v1.AccessService/ListGrants", Some(Role::Operate), Normal),
+    ("/sojourn.access.v1.AccessService/SetRedisRule", Some(Role::Operate), Normal),
+    ("/sojourn.access.v1.AccessService/ListRedisRules", Some(Role::Operate), Normal),
+    ("/sojourn.access.v1.AccessService/ExportAccessRules", Some(Role::Export), Normal),
+    ("/sojourn.access.v1.AccessService/ImportAccessRules", Some(Role::Operate), Normal),
     ("/sojourn.token.v1.TokenService/Mint", Some(Role::App), Normal),
     ("/sojourn.token.v1.TokenService/Refresh", Some(Role::App), Normal),
     ("/sojourn.token.v1.TokenService/Introspect", Some(Role::Read), Normal),
@@ -144,7 +154,7 @@ pub const METHOD_ROLES: &[(&str, Option<Role>)] = &{
 
 /// The gRPC methods and Redis commands that are written to the audit log. An `Update` is audited only if it
 /// logs a user in or out.
-const AUDITED_METHODS: [&str; 17] = [
+const AUDITED_METHODS: &[&str] = &[
     "Create",
     "Update",
     "Rotate",
@@ -159,6 +169,12 @@ const AUDITED_METHODS: [&str; 17] = [
     "ChangeNodes",
     "SetLogFilter",
     "ServeAlone",
+    "CreateApiKey",
+    "RevokeApiKey",
+    "SetGrants",
+    "SetRedisRule",
+    "ExportAccessRules",
+    "ImportAccessRules",
     "KEYS",
     "SCAN",
     "SOJOURN.LISTED",

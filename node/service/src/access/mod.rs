@@ -1,26 +1,35 @@
-//! Access control for clients, based on the grants file. Without a grants file, every client has full access.
+//! Access control for clients, based on the node's files and the cluster's rules. If neither has grants, every client has
+//! full access.
 
 mod api_keys;
 mod caller;
+pub(crate) mod cluster_rules;
+mod effective;
 mod grants;
+pub(crate) mod key_table;
 mod logins;
 pub(crate) mod methods;
+pub(crate) mod permissions;
+mod rules_record;
 mod usage;
 
 use std::collections::HashMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use parking_lot::{Mutex, RwLock};
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use sojourn_base::env::Clock;
 use sojourn_base::security::PeerIdentity;
 use sojourn_base::security::identity::is_valid_name;
 use sojourn_base::status::{Failure, Reason};
 use tokio::sync::watch;
 
-pub use api_keys::{ApiKeyEntry, ApiKeyFile, AuthenticatedApiKey};
+pub(crate) use api_keys::is_sha256_hex;
+pub use api_keys::{ApiKeyEntry, ApiKeyFile};
 pub use caller::Caller;
+pub use cluster_rules::RedisRule;
 pub use grants::{Grants, GrantsError};
+pub use key_table::AuthenticatedApiKey;
 pub use logins::LoginThrottleKey;
 pub use methods::{METHOD_ROLES, Method, Role, resolve_method_path, role_for_method};
 pub use usage::ClientConcurrencyPermit;
@@ -28,9 +37,11 @@ pub use usage::ClientConcurrencyPermit;
 #[doc(hidden)]
 pub use crate::compat::access::*;
 
-use self::api_keys::ClientsByKeyHash;
+use self::effective::{EffectiveRules, RuleSources};
 use self::logins::FailedLogins;
 use self::methods::{sanitize_request_path_for_audit, short_method_name};
+use self::permissions::WILDCARD;
+use self::rules_record::RulesRecord;
 use self::usage::PerClientLimiters;
 use crate::audit::{AuditEntry, AuditLog};
 
@@ -47,11 +58,9 @@ const OUTCOME_OK: &str = "OK";
 
 /// A node's access control state: the current grants, each client's usage, and the audit log.
 pub struct AccessControl {
-    grants: RwLock<Option<Arc<Grants>>>,
-    /// Whether a grants file is loaded. Requests check this flag to skip the `grants` lock while access
-    /// control is disabled. The flag is never cleared, because grants can be replaced but not removed.
-    is_grants_file_loaded: AtomicBool,
-    api_keys: RwLock<ClientsByKeyHash>,
+    sources: Mutex<RuleSources>,
+    effective: ArcSwap<EffectiveRules>,
+    rules_record: OnceLock<RulesRecord>,
     /// Signaled when the grants or API keys are replaced, to wake the streams and connections that depend on
     /// them.
     grants_change_sender: watch::Sender<()>,
@@ -66,26 +75,22 @@ impl AccessControl {
     /// is `None`, nothing is audited.
     #[must_use]
     pub fn new(grants: Option<Grants>, audit_log: Option<Arc<AuditLog>>, clock: Arc<dyn Clock>) -> Arc<Self> {
-        let is_grants_file_loaded = AtomicBool::new(grants.is_some());
-        let grants = RwLock::new(grants.map(Arc::new));
-        Arc::new(Self {
-            grants,
-            is_grants_file_loaded,
-            api_keys: RwLock::default(),
+        let access_control = Arc::new(Self {
+            sources: Mutex::default(),
+            effective: ArcSwap::default(),
+            rules_record: OnceLock::new(),
             grants_change_sender: watch::Sender::new(()),
             usage_by_client: Mutex::default(),
             failed_logins: FailedLogins::default(),
             audit_log,
             clock,
-        })
+        });
+        access_control.change_sources(|sources| sources.grants_file = grants);
+        access_control
     }
 
-    /// Replaces the grants. The new grants apply immediately, including to open streams and connections.
-    pub fn replace_grants(&self, grants: Grants) {
-        *self.grants.write() = Some(Arc::new(grants));
-        self.is_grants_file_loaded.store(true, Ordering::Release);
-        self.grants_change_sender.send_replace(());
-        self.record_reload("grants");
+    fn grants(&self) -> Option<Arc<Grants>> {
+        self.effective_rules().grants.clone()
     }
 
     fn record_reload(&self, file: &str) {
@@ -146,7 +151,7 @@ impl AccessControl {
     /// client that has never had a grant: that client stays connected, so that its requests get an error that
     /// explains the denial.
     pub async fn wait_until_grants_revoked(&self, client: &str) {
-        let has_grant = || self.grants.read().as_ref().is_none_or(|grants| grants.has_any_grant(client));
+        let has_grant = || self.grants().is_none_or(|grants| grants.has_any_grant(client));
         self.wait_for_grants_condition(|| has_grant().then_some(())).await;
         self.wait_for_grants_condition(|| (!has_grant()).then_some(())).await;
     }
@@ -175,10 +180,10 @@ impl AccessControl {
     /// Unstable. Returns the caller for a request that has no identity, which is a client with an empty name.
     ///
     /// # Errors
-    /// Fails with `NOT_GRANTED` if a grants file is loaded.
+    /// Fails with `NOT_GRANTED` if access control is enabled.
     #[doc(hidden)]
     pub fn anonymous_caller(self: &Arc<Self>) -> Result<Caller, Failure> {
-        if self.is_grants_file_loaded.load(Ordering::Acquire) {
+        if self.grants().is_some() {
             return Err(Failure::new(Reason::NotGranted, "the request has no client identity"));
         }
         Ok(self.caller_for_client(""))
@@ -187,7 +192,7 @@ impl AccessControl {
     /// Creates the handle through which the requests of the client `name` are authorized and rate limited.
     pub fn caller_for_client(self: &Arc<Self>, name: &str) -> Caller {
         let client: Arc<str> = name.into();
-        let usage = self.grants.read().is_some().then(|| self.client_usage(&client));
+        let usage = self.grants().is_some().then(|| self.client_usage(&client));
         Caller { access_control: self.clone(), client_name: Some(client), usage }
     }
 
@@ -203,7 +208,7 @@ impl AccessControl {
     /// per-client limit.
     pub fn connections_max(&self, identity: &PeerIdentity) -> Option<u32> {
         let PeerIdentity::Client { name } = identity else { return None };
-        self.grants.read().as_ref()?.connections_max(name)
+        self.grants()?.connections_max(name)
     }
 
     /// Checks whether a client may call the gRPC method at `path` at all, before the request is decoded.
@@ -213,7 +218,7 @@ impl AccessControl {
     /// Fails with `NOT_GRANTED` if the client has no grants, or if the method requires the `operate` role and
     /// the client lacks it.
     pub fn check_method_access(&self, identity: &PeerIdentity, path: &str) -> Result<(), Failure> {
-        let (PeerIdentity::Client { name }, Some(grants)) = (identity, self.grants.read().clone()) else {
+        let (PeerIdentity::Client { name }, Some(grants)) = (identity, self.grants()) else {
             return Ok(());
         };
         let role = role_for_method(path);
@@ -232,10 +237,14 @@ impl AccessControl {
     }
 }
 
-/// Returns `namespace` if it is empty or a valid name, and a placeholder otherwise. Errors and audit lines
+/// Returns `namespace` if it is empty, `*` or a valid name, and a placeholder otherwise. Errors and audit lines
 /// must not repeat an invalid name, which could be huge or contain a secret.
 fn sanitize_namespace(namespace: &str) -> &str {
-    if namespace.is_empty() || is_valid_name(namespace) { namespace } else { "(invalid)" }
+    if namespace.is_empty() || namespace == WILDCARD || is_valid_name(namespace) {
+        namespace
+    } else {
+        "(invalid)"
+    }
 }
 
 fn not_granted_error(client: &str, role: Role, namespace: Option<&str>) -> Failure {

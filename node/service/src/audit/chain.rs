@@ -36,7 +36,8 @@ pub struct AuditEntry {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub namespace: String,
     /// The session key (a hash of the namespace and session ID) in hexadecimal, as it appears in the change
-    /// feed. It cannot be used as a session ID.
+    /// feed. It cannot be used as a session ID. For a change of access rules, it is the key's ID, the client or the
+    /// Redis key prefix.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub session: String,
     /// Whether the request logged a principal in.

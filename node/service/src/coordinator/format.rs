@@ -1,6 +1,7 @@
-//! Holds back the features of data format 10 during a rolling upgrade.
+//! Holds back the features of new data formats during a rolling upgrade.
 
 use sojourn_base::status::{Failure, Reason};
+use sojourn_storage::engine::FormatSwitch;
 
 use super::RequestCoordinator;
 
@@ -12,12 +13,20 @@ impl RequestCoordinator {
 
     /// Like [`Self::select_format_10`], for a `feature` that has no alternative in older formats.
     pub(crate) fn require_format_10(&self, feature: &str) -> Result<(), Failure> {
-        if self.select_format_10() {
-            return Ok(());
-        }
-        Err(Failure::new(
-            Reason::UnsupportedRequest,
-            format!("{feature} needs data format 10; upgrade all nodes first"),
-        ))
+        require_format(&self.format_10, 10, feature)
     }
+
+    pub(crate) fn require_format_11(&self, feature: &str) -> Result<(), Failure> {
+        require_format(&self.format_11, 11, feature)
+    }
+}
+
+fn require_format(switch: &FormatSwitch, format: u32, feature: &str) -> Result<(), Failure> {
+    if switch.try_use() {
+        return Ok(());
+    }
+    Err(Failure::new(
+        Reason::UnsupportedRequest,
+        format!("{feature} needs data format {format}; upgrade all nodes first"),
+    ))
 }

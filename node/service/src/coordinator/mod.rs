@@ -6,6 +6,7 @@
 //! the waiting. Other replicas are reached only through [`ReplicaClient`], so the simulator runs the
 //! production code.
 
+mod access_rules;
 mod admission;
 mod adoption;
 mod attempt;
@@ -155,6 +156,7 @@ pub struct RequestCoordinator {
     principals_and_policies: PrincipalAndPolicyReader,
     pub(crate) shutdown_token: CancellationToken,
     pub(crate) format_10: FormatSwitch,
+    pub(crate) format_11: FormatSwitch,
 }
 
 /// The session that a request addresses, and the ID that the client presented for it.
@@ -198,6 +200,7 @@ impl RequestCoordinator {
             partition_count,
             shutdown_token: parts.closing,
             format_10: FormatSwitch::default(),
+            format_11: FormatSwitch::default(),
         }
     }
 

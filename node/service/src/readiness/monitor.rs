@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::problem::Problem;
 use super::verdict::{Observation, ReadinessEvaluator, RegionView, Verdict};
+use crate::access::AccessControl;
 use crate::coordinator::RequestCoordinator;
 
 /// How often to check the conditions that send no notification, such as the certificate's expiry.
@@ -25,6 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct ReadinessMonitor {
     coordinator: Arc<RequestCoordinator>,
     replication: Arc<Replication>,
+    access_control: Arc<AccessControl>,
     tls: NodeTls,
     stopping: CancellationToken,
     evaluator: Mutex<ReadinessEvaluator>,
@@ -36,13 +38,21 @@ impl ReadinessMonitor {
     pub fn start(
         coordinator: Arc<RequestCoordinator>,
         replication: Arc<Replication>,
+        access_control: Arc<AccessControl>,
         tls: NodeTls,
         stopping: CancellationToken,
     ) -> Arc<Self> {
         let verdicts =
             watch::Sender::new(Verdict { problems: vec![Problem::Starting], ..Verdict::default() });
-        let monitor =
-            Arc::new(Self { coordinator, replication, tls, stopping, evaluator: Mutex::default(), verdicts });
+        let monitor = Arc::new(Self {
+            coordinator,
+            replication,
+            access_control,
+            tls,
+            stopping,
+            evaluator: Mutex::default(),
+            verdicts,
+        });
         monitor.refresh();
         let task = Box::pin(monitor.clone().run());
         monitor.coordinator.env.spawn.spawn_worker("readiness.monitor", monitor.stopping.clone(), task);
@@ -108,7 +118,9 @@ impl ReadinessMonitor {
         ];
         Observation {
             local_problems: local_problems.into_iter().flatten().collect(),
-            sync_problem: self.find_sync_problem(&in_sync),
+            sync_problem: self.find_sync_problem(&in_sync).or_else(|| {
+                (!self.access_control.has_cluster_rules()).then_some(Problem::MissingAccessRules)
+            }),
             log_write_age: self.coordinator.engine.log_write_age(),
             is_rejecting_requests: !self.coordinator.readiness.is_ready(),
             region: region_view(&in_sync, self.coordinator.router.local_replica()),

@@ -49,13 +49,22 @@ pub(super) enum Problem {
     AwaitingPeers,
     #[error("the node is catching up: {0} writes are still missing")]
     MissingWrites(u64),
+    #[error("the node is catching up: it lacks the cluster's access rules")]
+    MissingAccessRules,
 }
 
 impl Problem {
     /// Returns whether the node rejects every request. A node that is catching up can still forward them, and
     /// one whose disk has failed can still read. That matters where no other node can take over.
     pub(super) fn rejects_requests(&self) -> bool {
-        !matches!(self, Self::Starting | Self::DiskFailed(_) | Self::AwaitingPeers | Self::MissingWrites(_))
+        !matches!(
+            self,
+            Self::Starting
+                | Self::DiskFailed(_)
+                | Self::AwaitingPeers
+                | Self::MissingWrites(_)
+                | Self::MissingAccessRules
+        )
     }
 
     /// Returns the fault for which the node asks its region to evict it.

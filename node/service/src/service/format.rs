@@ -12,8 +12,8 @@ use sojourn_storage::engine::FormatSwitch;
 
 use crate::coordinator::RequestCoordinator;
 
-/// The namespace of the flag records for data formats.
-pub(super) const DATA_FORMAT_MARKER_NAMESPACE: &str = "sojourn";
+/// The namespace of the cluster's own records, such as format flags and access rules.
+pub(crate) const INTERNAL_NAMESPACE: &str = "sojourn";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -26,7 +26,7 @@ struct Upgrade {
     switch: fn(&RequestCoordinator) -> &FormatSwitch,
 }
 
-static UPGRADES: [Upgrade; 2] = [
+static UPGRADES: [Upgrade; 3] = [
     Upgrade {
         format: 8,
         flag_name: "user_generations",
@@ -39,14 +39,20 @@ static UPGRADES: [Upgrade; 2] = [
         unused_delay: Duration::from_secs(300),
         switch: |it| &it.format_10,
     },
+    Upgrade {
+        format: 11,
+        flag_name: "format_11",
+        unused_delay: Duration::from_secs(300),
+        switch: |it| &it.format_11,
+    },
 ];
 
 impl super::SessionRequestService {
-    /// Returns whether `key` is a flag record, which every cluster writes for itself and which is no user's data.
+    /// Returns whether `key` is one of the cluster's own records, which belong to no user's namespace.
     #[doc(hidden)]
     #[must_use]
-    pub fn is_format_flag(&self, key: Key) -> bool {
-        self.format_flag_keys.contains(&key)
+    pub fn is_internal_record(&self, key: Key) -> bool {
+        self.internal_record_keys.contains(&key)
     }
 }
 
@@ -55,7 +61,7 @@ pub(super) fn spawn_upgrades(
     coordinator: &Arc<RequestCoordinator>,
     replication: &Arc<Replication>,
     key_secret: &[u8; 32],
-) -> [Key; 2] {
+) -> [Key; 3] {
     UPGRADES.each_ref().map(|upgrade| {
         (upgrade.switch)(coordinator).set_supported(replication.peers_support_data_format(upgrade.format));
         let flag_key = Key::derive_for_cluster_wide_record(key_secret, "feature", &[upgrade.flag_name]);
@@ -81,9 +87,8 @@ async fn run(
         switch.set_supported(is_supported);
         supported_for = if is_supported { supported_for + POLL_INTERVAL } else { Duration::ZERO };
         if switch.was_used() || supported_for >= upgrade.unused_delay {
-            let set_flag = |deadline| {
-                coordinator.set_cluster_wide_flag(flag_key, DATA_FORMAT_MARKER_NAMESPACE, deadline)
-            };
+            let set_flag =
+                |deadline| coordinator.set_cluster_wide_flag(flag_key, INTERNAL_NAMESPACE, deadline);
             // The next iteration retries after a failure.
             let _ = coordinator.run_with_in_flight_slot(None, set_flag).await;
         }

@@ -9,6 +9,7 @@
 //! The change feed, exports and access tokens are in `feed`, `export` and `tokens`. They take and return the
 //! API's protobuf messages, but use the permit's namespace instead of the message's.
 
+mod access_rules;
 mod audit;
 mod batch;
 mod create;
@@ -35,9 +36,11 @@ pub mod tokens;
 
 use std::sync::Arc;
 
+pub use access_rules::AccessRuleService;
 pub use batch::BatchRead;
 pub use export::RecordExportService;
 pub use feed::ChangeFeedService;
+pub(crate) use format::INTERNAL_NAMESPACE;
 pub(crate) use forward::SessionIdCipher;
 #[doc(hidden)]
 pub use id_options::IdOptions;
@@ -71,7 +74,7 @@ pub struct SessionRequestService {
     redis_key_service: Arc<RedisKeyService>,
     oidc_providers: Arc<ProviderStatuses>,
     retry_detector: Arc<RetryDetector>,
-    format_flag_keys: [Key; 2],
+    internal_record_keys: Vec<Key>,
 }
 
 impl SessionRequestService {
@@ -105,7 +108,10 @@ impl SessionRequestService {
             redis_key_service,
             oidc_providers: Arc::default(),
             retry_detector,
-            format_flag_keys,
+            internal_record_keys: format_flag_keys
+                .into_iter()
+                .chain(access_rules::record_keys(key_secret))
+                .collect(),
         }
     }
 

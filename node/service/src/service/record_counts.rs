@@ -146,7 +146,7 @@ impl SessionRequestService {
             let items_max = RECORDS_PER_SCAN_BATCH.min(records_max - totals.scanned_record_count);
             let page = self.coordinator.engine.scan(partition, totals.resume_after_key, items_max).await?;
             let now_ms = self.coordinator.engine.trusted_wall_ms()?;
-            for (key, state) in page.iter().filter(|(key, _)| !self.is_format_flag(*key)) {
+            for (key, state) in page.iter().filter(|(key, _)| !self.is_internal_record(*key)) {
                 let target =
                     RequestedSession { key: *key, partition, shown: SessionIdSecretHash::FOR_UNROTATED_ID };
                 let is_live = self.coordinator.is_live(target, state, now_ms).await?;

@@ -20,7 +20,7 @@ use crate::support::nodes::{TestCluster, free_address, wait_until};
 
 /// Opens a probe for each path that `guard` applies to, and asserts that each is served. This also opens any
 /// streams.
-async fn open_served_probes(fixture: &SecuredNode, guard: Guard) -> Vec<Probe<'_>> {
+pub(super) async fn open_served_probes(fixture: &SecuredNode, guard: Guard) -> Vec<Probe<'_>> {
     let mut probes = Vec::new();
     for path in guard.applicable_paths() {
         let mut probe = Probe::open(fixture, path, Credentials::Valid).await;
@@ -30,7 +30,7 @@ async fn open_served_probes(fixture: &SecuredNode, guard: Guard) -> Vec<Probe<'_
     probes
 }
 
-async fn wait_until_none_is_served(probes: &mut [Probe<'_>]) {
+pub(super) async fn wait_until_none_is_served(probes: &mut [Probe<'_>]) {
     for probe in probes {
         wait_until(&format!("{:?} has ended", probe.path), async || !probe.is_served().await).await;
     }

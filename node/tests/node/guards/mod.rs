@@ -3,7 +3,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `table` | Lists which guards apply to which paths, with a reason for each exemption. |
-//! | `access`, `metrics`, `overload` | Contain one test per guard, which runs on all of the guard's paths. |
+//! | `access`, `cluster_rules`, `metrics`, `overload` | Contain one test per guard, which runs on all of the guard's paths. |
 //! | `amplification`, `hangups` | Check the memory of streams and decoded messages, and logouts whose sender leaves. |
 //! | `requests` | Checks the guards for each RPC and each Redis command. |
 //! | `logout_allowance` | Checks that limits which other requests have exhausted do not reject a logout. |
@@ -11,6 +11,7 @@
 
 mod access;
 mod amplification;
+mod cluster_rules;
 mod fixture;
 mod hangups;
 mod logout_allowance;

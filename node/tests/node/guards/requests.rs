@@ -93,7 +93,7 @@ async fn http_port_serves_only_application_services_and_enforces_grants() {
 async fn every_rpc_enforces_grants_and_rate_limits() {
     let fixture = SecuredNode::start(
         &(grant_toml("grpc", FOREIGN_NAMESPACE, ALL_TENANT_ROLES)
-            + &grant_toml("script", OWN_NAMESPACE, ALL_TENANT_ROLES)
+            + &grant_toml("script", "*", ALL_TENANT_ROLES)
             + LOW_RATE_LIMIT_TOML),
     )
     .await;

@@ -61,6 +61,10 @@ pub(super) enum Guard {
     GrantRemoval,
     /// Closing open connections after a certificate or API key is revoked, or a password is changed.
     CredentialRevocation,
+    /// A change of the cluster's grants, which overrides the grants file.
+    ClusterGrants,
+    /// The cluster's revocation of an API key that is still in the keys file.
+    ClusterKeyRevocation,
     RateLimit,
     ConnectionLimit,
     PasswordGuessing,
@@ -82,6 +86,14 @@ impl Guard {
     /// Returns the reason why this guard does not apply to `path`, or `None` if it applies.
     fn exemption_reason(self, path: AccessPath) -> Option<&'static str> {
         match (self, path) {
+            (ClusterGrants, _) => GrantRemoval.exemption_reason(path),
+            (ClusterKeyRevocation, Connect | KeyGrpc | KeyPipeline | Gateway) => None,
+            (
+                ClusterKeyRevocation,
+                Grpc | Pipeline | Feed | Redis | Script | PubSub | Http | Console | InboundLink
+                | OutboundLink | OidcLogout,
+            ) => Some("they take no API key"),
+
             (
                 Authentication | CredentialRevocation,
                 Grpc | Pipeline | Feed | Redis | Script | PubSub | Http | Console | InboundLink

@@ -135,7 +135,7 @@ impl PartitionExporter {
         state: &Bytes,
     ) -> Result<(), Failure> {
         let view = SessionView::open(state, &self.service.coordinator.decode_limits)?;
-        if view.namespace() != self.namespace {
+        if view.namespace() != self.namespace || self.service.is_internal_record(key) {
             return Ok(());
         }
         let now_ms = self.service.coordinator.engine.trusted_wall_ms()?;

@@ -12,7 +12,7 @@ use sojourn_model::session::Key;
 
 use super::RedisKeyService;
 use crate::coordinator::Deadline;
-use crate::service::format::DATA_FORMAT_MARKER_NAMESPACE;
+use crate::service::format::INTERNAL_NAMESPACE;
 
 const DATA_FORMAT_UPGRADE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -45,8 +45,7 @@ impl RedisKeyService {
             return Ok(self.is_data_format_upgraded());
         }
         let marker_key = self.data_format_v6_marker_key;
-        Box::pin(self.coordinator.set_cluster_wide_flag(marker_key, DATA_FORMAT_MARKER_NAMESPACE, deadline))
-            .await?;
+        Box::pin(self.coordinator.set_cluster_wide_flag(marker_key, INTERNAL_NAMESPACE, deadline)).await?;
         Ok(self.refresh_data_format_upgraded_flag().await)
     }
 

@@ -1,0 +1,89 @@
+use sojourn_config::WriteAfterDeleteRule::{Always, IfSeenAbsent, Never};
+
+use super::*;
+use crate::access::Role;
+use crate::access::permissions::Permission;
+
+fn key(expires_at_ms: Option<u64>) -> Rule {
+    Rule::Key { client: "shop".into(), sha256: "0".repeat(64), expires_at_ms }
+}
+
+fn app_grant() -> Rule {
+    Rule::Grants(Some([Permission { role: Role::App, namespaces: "shop".into() }].into()))
+}
+
+#[test]
+fn stored_entries_keep_their_encoding() {
+    // A removal finds an entry by its bytes.
+    for rule in [
+        r#"{"key":{"client":"shop","sha256":"ab","expires_at_ms":null}}"#,
+        r#""revocation""#,
+        r#"{"grants":[{"role":"app","namespaces":"a*"}]}"#,
+        r#"{"grants":null}"#,
+        r#"{"redis":{"after_delete":"if_seen_absent","principal":"user","json":null,"listed":true}}"#,
+        r#""horizon""#,
+    ] {
+        let stored = format!(r#"{{"name":"a","at_ms":1,"rule":{rule}}}"#);
+        assert_eq!(serde_json::from_str::<Entry>(&stored).unwrap().encode(), stored);
+    }
+}
+
+#[test]
+fn rotation_never_fills_the_record_and_old_backups_revive_nothing() {
+    let mut rules = ClusterRules::default();
+    rules.apply("in-a-file", Rule::Revocation, 1);
+    rules.apply("leaked", key(None), 1);
+    let backup = rules.clone();
+    rules.apply("leaked", Rule::Revocation, 3);
+    assert_eq!(rules.restore(&backup, 2), RestoreCounts::default());
+    for number in 10..=100_000_u64 {
+        rules.apply(&number.to_string(), key((number % 2 == 0).then_some(number)), number);
+        if number % 2 == 1 {
+            rules.apply(&number.to_string(), Rule::Revocation, number);
+        }
+        if number % 1_000 == 0 {
+            rules.drop_oldest_ended(number);
+        }
+    }
+    assert_eq!(rules.0.len(), ENDED_SUBJECTS_MAX + 2);
+    assert!(rules.entries().any(|entry| entry.name == "in-a-file"));
+    assert_eq!(rules.restore(&backup, 2), RestoreCounts { merged: 0, too_old: 1 });
+}
+
+#[test]
+fn full_rules_reject_a_key_but_accept_revocations() {
+    let mut full = ClusterRules::default();
+    for number in 0..ACTIVE_KEYS_MAX {
+        full.apply(&number.to_string(), key(None), 1);
+        full.apply(&(number % CLIENTS_MAX).to_string(), app_grant(), 1);
+    }
+    assert!(full.check_limits(&ClusterRules::default(), false, 2).is_ok());
+    for rule in [key(None), app_grant(), Rule::Revocation, Rule::Grants(Some([].into()))] {
+        let mut changed = full.clone();
+        let only_revokes = changed.apply("new", rule, 2).rule.only_revokes();
+        assert_eq!(changed.check_limits(&full, only_revokes, 2).is_ok(), only_revokes);
+    }
+}
+
+#[test]
+fn restore_keeps_a_later_change_even_if_its_clock_was_behind() {
+    let mut rules = ClusterRules::default();
+    rules.apply("shop", Rule::Grants(Some([].into())), 100);
+    let backup = rules.clone();
+    let later = rules.apply("shop", app_grant(), 50);
+    rules.restore(&backup, 101);
+    assert!(rules.entries().eq([&later]));
+}
+
+#[test]
+fn strictest_concurrent_logout_rule_wins_in_either_order() {
+    let ascending = [Some(Always), None, Some(IfSeenAbsent), Some(Never)];
+    for pair in ascending.windows(2) {
+        let lax = RedisRule { after_delete: pair[0], principal: Some("user".into()), ..RedisRule::default() };
+        let strict =
+            RedisRule { after_delete: pair[1], principal: Some(String::new()), ..RedisRule::default() };
+        let expected = RedisRule { after_delete: pair[1], ..lax.clone() };
+        assert_eq!(lax.merge(&strict), expected);
+        assert_eq!(strict.merge(&lax), expected);
+    }
+}

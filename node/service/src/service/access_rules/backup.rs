@@ -1,0 +1,85 @@
+//! Exports and imports the rules. A snapshot is a 32-byte authentication tag, followed by JSON.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use sojourn_base::status::{Failure, Reason};
+use sojourn_proto::access::v1 as pb;
+
+use super::{AccessRuleService, require_roles};
+use crate::access::Role;
+use crate::access::cluster_rules::Entry;
+use crate::service::RequestPermit;
+
+#[derive(Serialize, Deserialize)]
+struct Snapshot {
+    exported_at_ms: u64,
+    entries: Vec<Entry>,
+}
+
+impl AccessRuleService {
+    /// Returns a snapshot of the cluster's rules, which is empty if there are none.
+    pub async fn export_access_rules(
+        &self,
+        permit: &RequestPermit<'_>,
+        _: pb::ExportAccessRulesRequest,
+        timeout: Option<Duration>,
+    ) -> Result<pb::AccessRulesSnapshot, Failure> {
+        require_roles(permit, &[Role::Export])?;
+        let exported_at_ms = self.service.coordinator.engine.trusted_wall_ms()?;
+        let rules = self.service.run_with_admission_and_audit(permit, timeout, |_| self.read_rules()).await?;
+        let entries: Vec<Entry> = rules.entries().cloned().collect();
+        if entries.is_empty() {
+            return Ok(pb::AccessRulesSnapshot::default());
+        }
+        // Strings, numbers and lists always serialize.
+        let json = serde_json::to_vec(&Snapshot { exported_at_ms, entries }).unwrap_or_default();
+        let tag = blake3::keyed_hash(&self.snapshot_mac_key, &json);
+        Ok(pb::AccessRulesSnapshot { data: [tag.as_bytes(), &json[..]].concat().into() })
+    }
+
+    /// Merges a snapshot, and waits for the other nodes to apply it.
+    pub async fn import_access_rules(
+        &self,
+        permit: &RequestPermit<'_>,
+        request: pb::AccessRulesSnapshot,
+        timeout: Option<Duration>,
+    ) -> Result<pb::ImportAccessRulesResponse, Failure> {
+        require_roles(permit, &[Role::Operate, Role::Admin])?;
+        let coordinator = &self.service.coordinator;
+        let import = async |deadline| {
+            if request.data.is_empty() {
+                return Ok((pb::ImportAccessRulesResponse::default(), None));
+            }
+            let Snapshot { exported_at_ms, entries } = self.verify_snapshot(&request.data)?;
+            coordinator.require_format_11("restoring access rules")?;
+            let _lock = self.change_lock.lock().await;
+            let before = self.read_rules().await?;
+            let mut rules = before.clone();
+            let counts = rules.restore(&entries.into_iter().collect(), exported_at_ms);
+            let write = match counts.merged {
+                0 => None,
+                _ => Some((self.write_rules(&before, rules, None, deadline).await?, deadline)),
+            };
+            Ok((pb::ImportAccessRulesResponse { merged: counts.merged, too_old: counts.too_old }, write))
+        };
+        let (response, write) = self.service.run_with_admission_and_audit(permit, timeout, import).await?;
+        if let Some((write, deadline)) = write {
+            coordinator.wait_for_all_regions(&write, deadline).await;
+        }
+        Ok(response)
+    }
+
+    fn verify_snapshot(&self, data: &[u8]) -> Result<Snapshot, Failure> {
+        // `blake3::Hash` compares in constant time.
+        let verified = data
+            .split_first_chunk::<32>()
+            .filter(|(tag, json)| blake3::keyed_hash(&self.snapshot_mac_key, json) == **tag);
+        let Some((_, json)) = verified else {
+            let message = "the access rules were exported from a cluster with a different cluster key";
+            return Err(Failure::new(Reason::ForeignClusterKey, message));
+        };
+        serde_json::from_slice(json)
+            .map_err(|_| Failure::invalid_field("data", "from this release or an older one"))
+    }
+}

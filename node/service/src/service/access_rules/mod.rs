@@ -1,0 +1,152 @@
+//! Changes and lists the cluster's API keys, grants and Redis rules.
+
+mod api_keys;
+mod backup;
+mod grants;
+mod last_use;
+mod redis_rules;
+mod refresh;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sojourn_base::security::identity::is_valid_name;
+use sojourn_base::status::Failure;
+use sojourn_model::session::Key;
+use sojourn_proto::access::v1 as pb;
+use sojourn_proto::session::v1::RegionReceipt;
+use sojourn_storage::engine::CommittedWrite;
+use tokio::sync::Mutex;
+
+use super::{RequestPermit, SessionRequestService};
+use crate::access::cluster_rules::{ClusterRules, Entry, Rule};
+use crate::access::permissions::WILDCARD;
+use crate::access::{AccessControl, Role};
+use crate::audit::AuditEntry;
+use crate::coordinator::Deadline;
+
+/// Unstable. Serves the requests of `sojourn.access.v1.AccessService`.
+#[doc(hidden)]
+pub struct AccessRuleService {
+    service: Arc<SessionRequestService>,
+    access_control: Arc<AccessControl>,
+    rules_key: Key,
+    last_use_key: Key,
+    snapshot_mac_key: [u8; 32],
+    /// Serializes this node's changes, so that each replaces the previous one and the limits are exact.
+    change_lock: Mutex<()>,
+}
+
+pub(super) fn record_keys(key_secret: &[u8; 32]) -> [Key; 2] {
+    ["rules", "last_use"].map(|name| Key::derive_for_cluster_wide_record(key_secret, "access", &[name]))
+}
+
+impl AccessRuleService {
+    /// Creates the service, and makes `access_control` enforce the cluster's rules.
+    pub fn start(
+        service: Arc<SessionRequestService>,
+        access_control: Arc<AccessControl>,
+        key_secret: &[u8; 32],
+    ) -> Arc<Self> {
+        let coordinator = service.coordinator.clone();
+        let [rules_key, last_use_key] = record_keys(key_secret);
+        access_control.follow_rules_record(coordinator.clone(), rules_key);
+        let this = Arc::new(Self {
+            service,
+            access_control,
+            rules_key,
+            last_use_key,
+            snapshot_mac_key: blake3::derive_key("sojourn 2026-12 access rules snapshot v1", key_secret),
+            change_lock: Mutex::default(),
+        });
+        let spawn = &coordinator.env.spawn;
+        spawn.spawn_worker_until("access.refresh", &coordinator.shutdown_token, this.clone().refresh_rules());
+        spawn.spawn_worker_until(
+            "access.last_use",
+            &coordinator.shutdown_token,
+            this.clone().share_last_uses(),
+        );
+        this
+    }
+
+    async fn read_rules(&self) -> Result<ClusterRules, Failure> {
+        let record = self.service.coordinator.read_access_record(self.rules_key).await?;
+        record.as_ref().map_or_else(|| Ok(ClusterRules::default()), ClusterRules::from_record)
+    }
+
+    /// Stores a rule and waits for all regions. The audit log records `name`.
+    async fn change(
+        &self,
+        permit: &RequestPermit<'_>,
+        name: &str,
+        rule: Rule,
+        timeout: Option<Duration>,
+    ) -> Result<pb::ChangeResponse, Failure> {
+        let coordinator = &self.service.coordinator;
+        let caller = permit.caller();
+        let _in_flight = caller.acquire_concurrent_request_permit(permit.priority())?;
+        let audit_entry = caller.begin_audit(permit.method_name(), "")?;
+        let write = async |deadline| {
+            // A revocation must not wait for an upgrade, or for a node of unknown release. Old nodes store it.
+            if !rule.only_revokes() {
+                coordinator.require_format_11("changing the cluster's access rules")?;
+            }
+            let _lock = self.change_lock.lock().await;
+            let before = self.read_rules().await?;
+            let mut rules = before.clone();
+            let entry = rules.apply(name, rule, coordinator.engine.trusted_wall_ms()?);
+            Ok((self.write_rules(&before, rules, Some(&entry), deadline).await?, deadline))
+        };
+        let written = coordinator.run_with_priority(permit.priority(), timeout, write).await;
+        // Audit before the wait, which the client may abandon.
+        let audit_entry = audit_entry.map(|entry| AuditEntry { session: name.to_owned(), ..entry });
+        caller.finish_audit(audit_entry, written.as_ref().err().map(|failure| failure.reason().as_str()));
+        let (write, deadline) = written?;
+
+        let awaits_upgrade = !coordinator.format_11.try_use();
+        let regions =
+            coordinator.wait_for_all_regions(&write, deadline).await.into_iter().map(|(region, status)| {
+                RegionReceipt {
+                    region,
+                    applied: status.complete && !awaits_upgrade,
+                    replicas_applied: if awaits_upgrade {
+                        0
+                    } else {
+                        status.holding.try_into().unwrap_or(u32::MAX)
+                    },
+                    replicas: status.replicas.try_into().unwrap_or(u32::MAX),
+                }
+            });
+        Ok(pb::ChangeResponse { regions: regions.collect(), awaits_upgrade })
+    }
+
+    async fn write_rules(
+        &self,
+        before: &ClusterRules,
+        mut rules: ClusterRules,
+        requested: Option<&Entry>,
+        deadline: Deadline,
+    ) -> Result<CommittedWrite, Failure> {
+        let coordinator = &self.service.coordinator;
+        let now_ms = coordinator.engine.trusted_wall_ms()?;
+        rules.drop_oldest_ended(now_ms);
+        rules.check_limits(before, requested.is_some_and(|entry| entry.rule.only_revokes()), now_ms)?;
+        coordinator
+            .write_access_record(self.rules_key, rules.changes_since(before, requested), deadline)
+            .await
+    }
+}
+
+/// Checks that the client has each of `roles` in all namespaces.
+fn require_roles(permit: &RequestPermit<'_>, roles: &[Role]) -> Result<(), Failure> {
+    roles.iter().try_for_each(|role| permit.caller().require_role(permit.method_name(), *role, WILDCARD))
+}
+
+/// The error does not repeat the name, which could be a pasted key.
+fn check_name(field: &'static str, name: &str) -> Result<(), Failure> {
+    if is_valid_name(name) {
+        Ok(())
+    } else {
+        Err(Failure::invalid_field(field, "1 to 64 characters from [a-z0-9_.-]"))
+    }
+}

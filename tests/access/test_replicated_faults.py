@@ -1,0 +1,74 @@
+"""Access rules through network partitions, crashes and membership changes."""
+
+from contextlib import suppress
+
+from tests.access.rules import SMALL, command, key_id, outcome, outcomes, stores_stale_save
+from tests.support.cluster import Cluster
+from tests.support.polling import wait_until
+
+
+def start_and_probe(node, binaries, keys):
+    """Returns every outcome that the keys have between the node's start and its readiness."""
+    seen = set()
+
+    def probe():
+        is_ready = False
+        with suppress(OSError):
+            is_ready = node.is_ready()
+            seen.update(outcome(node, key) for key in keys)
+        return is_ready and "BAD_API_KEY" in seen
+
+    node.start(binaries)
+    wait_until(f"{node.name} is ready and rejects the keys", probe, interval=0.001)
+    return seen
+
+
+def test_revocations_during_a_partition_reach_every_node(binaries, tmp_path):
+    with Cluster(binaries, tmp_path, eu=1, us=4) as cluster:
+        cluster.configure(SMALL, with_wan=True)
+        joining = cluster.nodes.pop()
+        eu, us, _, down = cluster.nodes
+        for node in cluster.nodes:
+            node.start(binaries)
+        cluster.settle()
+        revoked = [cluster.api_key, command(cluster, "eu", "api-key", "create", "shop", "--wait=all")["key"]]
+        blog = command(cluster, "us", "api-key", "create", "blog", "--wait=all")["key"]
+        assert all(outcomes(cluster.nodes, key) == {"OK"} for key in (*revoked, blog))
+        down.kill()
+
+        def change(region, *words, status=0):
+            return command(cluster, region, *words, status=status, timeout="1s")
+
+        with cluster.wan.partitioned():
+            for key in revoked:
+                receipt = change("eu", "api-key", "revoke", key_id(key), "--wait=all", status=5)["receipt"]
+                assert [(it["region"], it["applied"]) for it in receipt["regions"]] == [("eu", True), ("us", False)]
+                assert outcome(eu, key) == "BAD_API_KEY"
+                wait_until("us still accepts the key", lambda key=key: outcome(us, key) == "OK")
+            revoked.append(change("us", "api-key", "create", "shop")["key"])
+            change("eu", "api-key", "revoke", key_id(revoked[-1]), status=1)
+            change("eu", "api-key", "revoke", key_id(revoked[-1]), "--force")
+            # The later changes are the laxer ones, so last-writer-wins would fail this test.
+            change("eu", "access", "set", "blog", "--grant=app:blog*")
+            change("us", "access", "set", "blog", "--grant=app:blog-us,app:shop")
+            change("eu", "redis-rule", "set", "login:", "--after-delete=never")
+            change("us", "redis-rule", "set", "login:", "--after-delete=always")
+            # Only this node's disk has the revocations.
+            eu.kill()
+            assert "OK" not in start_and_probe(eu, binaries, revoked)
+
+        wait_until("us has the revocations", lambda: outcomes(cluster.nodes[:3], revoked[-1]) == {"BAD_API_KEY"})
+        for node in (down, joining):
+            assert "OK" not in start_and_probe(node, binaries, revoked), node.name
+        cluster.nodes.append(joining)
+        cluster.settle()
+        assert all(outcomes(cluster.nodes, key) == {"BAD_API_KEY"} for key in revoked)
+        assert outcomes(cluster.nodes, blog, "blog-us") == {"OK"}
+        assert outcomes(cluster.nodes, blog, "blog-eu") == outcomes(cluster.nodes, blog, "shop") == {"NOT_GRANTED"}
+        assert not any(stores_stale_save(node, f"login:{node.name}") for node in cluster.nodes)
+        receipt = command(cluster, "us", "api-key", "revoke", key_id(revoked[0]), "--wait=all")["receipt"]
+        assert sum(region["replicas_applied"] for region in receipt["regions"]) == 5
+
+        # A change that has seen the conflict resolves it.
+        command(cluster, "us", "access", "set", "blog", "--grant=app:shop", "--wait=all")
+        assert outcomes(cluster.nodes, blog) == {"OK"}
