@@ -17,12 +17,14 @@ use sojourn_model::tokens::TokenIssuer;
 use sojourn_storage::store::{EncryptedStore, SledStore, Store, check_and_upgrade_format_version};
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 use crate::check::Permissions;
 use crate::file_permissions::{self, PermissionsError};
 use crate::http_server::OperationsTls;
 use crate::memory_budget::MemoryBudget;
 use crate::recover::recover_from_lost_raft_majority;
+use crate::recovery_request::{RecoveryRequestError, RecoveryRequests};
 use crate::run::{DaemonResources, ProcessContext, run_with_resources};
 use crate::run_error::RunError;
 use crate::supervisor::SystemdNotifier;
@@ -61,7 +63,8 @@ struct DaemonArguments {
     until_input_ends: bool,
     /// Recover the cluster from this node after a majority of Raft voters is permanently lost, then exit.
     ///
-    /// Stop the node before you run this, and start it again afterward.
+    /// Stop the node before you run this, and start it again afterward. In a pod of the Helm chart, the running
+    /// node restarts itself instead.
     #[arg(long)]
     recover_majority: bool,
     /// Comma-separated names of the lost nodes. They are permanently removed from the cluster.
@@ -108,6 +111,8 @@ enum DaemonError {
     Run(#[from] RunError),
     #[error(transparent)]
     Permissions(#[from] PermissionsError),
+    #[error(transparent)]
+    Recovery(#[from] RecoveryRequestError),
     #[error("{0}; to run this command as the current user instead, pass --without-systemd")]
     Unit(#[from] UnitError),
 }
@@ -145,6 +150,14 @@ fn dispatch(arguments: &DaemonArguments) -> Result<ExitCode, DaemonError> {
             eprint!("{}", output.stderr);
             return Ok(if output.has_succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }
+    }
+    let only_inspects = arguments.check || arguments.health || arguments.print_default_config;
+    if arguments.recover_majority
+        && !only_inspects
+        && let Some(requests) = RecoveryRequests::from_environment()
+    {
+        report(requests.submit(&arguments.lost)?);
+        return Ok(ExitCode::SUCCESS);
     }
     let outcome = run_command(arguments);
     // A recovery that was rejected has opened the database too, and may have created files.
@@ -202,10 +215,12 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
         let stop_signal = shutdown_signal()?;
         let disk_recovered =
             disk_watch::wait_for_disk_recovery(process.disk_failed.clone(), config.node.data_dir.clone());
+        let recovery_requested = CancellationToken::new();
         let shutdown = async {
             tokio::select! {
                 () = stop_signal => {}
                 () = supervisor::wait_for_stdin_close(), if arguments.until_input_ends => {}
+                () = recovery_requested.cancelled() => should_restart.store(true, Ordering::Relaxed),
                 () = disk_recovered => should_restart.store(true, Ordering::Relaxed),
             }
         }
@@ -220,6 +235,9 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
         else {
             return Ok(());
         };
+        if let Some(requests) = RecoveryRequests::from_environment() {
+            requests.start(&config, &env, &store, recovery_requested.clone()).await;
+        }
         open_files::fit_connections_to_open_file_limit(&mut config);
         if let Some(warning) = check::systemd_credential_warning(&config) {
             tracing::warn!("{warning}");

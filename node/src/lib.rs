@@ -27,6 +27,7 @@ mod open_files;
 mod probes;
 mod readiness;
 pub mod recover;
+mod recovery_request;
 mod reload;
 pub mod run;
 mod run_error;

@@ -37,6 +37,34 @@ pub async fn recover_from_lost_raft_majority(
     store: Arc<dyn Store>,
     lost: &[String],
 ) -> Result<String, RunError> {
+    let losses = recover(config, env, store, lost).await?;
+    Ok(format!(
+        "{losses}\nStart this node now; the other surviving nodes will follow it automatically. Never start a lost \
+         node with its old data directory, because the cluster will reject it. With an empty data directory \
+         it joins as a new node, and it can keep its old name."
+    ))
+}
+
+/// Performs the recovery, and describes what was lost.
+pub(crate) async fn recover(
+    config: &Config,
+    env: &Environment,
+    store: Arc<dyn Store>,
+    lost: &[String],
+) -> Result<String, RunError> {
+    let (survivor, reports) = check_recovery(config, env, store.clone(), lost).await?;
+    let losses = survivor.recover(&MembershipStore::new(store, env.spawn.clone()), &reports, lost).await?;
+    Ok(describe_data_lost_in_recovery(&losses))
+}
+
+/// Checks that the recovery is allowed, without writing to the store. Returns this node's Raft state, and the status
+/// of each peer that responded.
+pub(crate) async fn check_recovery(
+    config: &Config,
+    env: &Environment,
+    store: Arc<dyn Store>,
+    lost: &[String],
+) -> Result<(SurvivorRaftState, BTreeMap<ReplicaId, RecoveryPeerStatus>), RunError> {
     let cluster_id = &config.node.cluster_id;
     let identity = config.node.identity();
     let tls = NodeTls::load(&config.tls, cluster_id, &identity, env.clock.clone())?;
@@ -63,13 +91,8 @@ pub async fn recover_from_lost_raft_majority(
         );
         return Err(MembershipError::Unfit(RecoveryError::Silent(names)).into());
     }
-    let losses = survivor.recover(&disk, &reports, lost).await?;
-    Ok(format!(
-        "{}\nStart this node now; the other surviving nodes will follow it automatically. Never start a lost \
-         node with its old data directory, because the cluster will reject it. With an empty data directory \
-         it joins as a new node, and it can keep its old name.",
-        describe_data_lost_in_recovery(&losses)
-    ))
+    survivor.check_can_recover(&reports, lost).map_err(MembershipError::Unfit)?;
+    Ok((survivor, reports))
 }
 
 /// Asks `node` for the position of its last Raft log entry, and for the peers that it is connected to.
