@@ -1,11 +1,14 @@
 """Checks the Helm chart without a Kubernetes cluster."""
 
+import json
 import re
+import shutil
 import tomllib
 
 import pytest
 import yaml
 
+from tests.manifests.previous_chart import previous_chart
 from tests.manifests.schemas import check_schema
 from tests.support import ROOT, tools
 from tests.support.processes import run, run_combined
@@ -24,6 +27,14 @@ CHART_OPTIONS = {
     "config.engine.log_disk_bytes_max=1073741824,grants=# none": '"log_disk_bytes_max": 1073741824',
     "backup.enabled=true,backup.volume.persistentVolumeClaim.claimName=b": '"claimName":"b"',
 }
+# Options that the previous release lacks.
+NEWER_CHART_OPTIONS = {
+    "http.tlsSecret=public": '"cert_file": "/run/sojourn-http-tls/tls.crt"',
+    "operations.tls=true,serviceMonitor.enabled=true": "serverName: sojourn.default.svc.cluster.local",
+    "config.api.health_tls=true": "scheme: HTTPS",
+    "backup.enabled=true,backup.keepFor=30d,backup.s3.url=s3://b/,backup.s3.caSecret=c": '"s3://b/main"',
+    "restore.id=1,restore.from=us,backup.s3.url=s3://b,backup.s3.serviceAccountAnnotations.role=r": '{"role":"r"}',
+}
 # Values for `--set`, and a text that the error must contain.
 WRONG_CHART_VALUES = {
     "image.repository=": "there is no public Sojourn image",
@@ -32,6 +43,9 @@ WRONG_CHART_VALUES = {
     "replicas=13": "must not exceed maxReplicas",
     "join.secret=s": "needs join.seeds",
     "backup.enabled=true": "needs backup.volume",
+    "restore.id=1": "restore.id needs backup.volume or backup.s3.url",
+    "http.enabled=false,http.tlsSecret=public": "needs the HTTP port",
+    "http.tlsSecret=public,config.http.cert_file=/c": "use only one of",
 }
 
 
@@ -56,10 +70,10 @@ def test_each_value_is_documented():
     assert [key for key in keys if not re.search(rf"`{key}[`.]", reference)] == []
 
 
-@pytest.mark.parametrize("values", CHART_OPTIONS)
-def test_option_renders_valid_objects(values):
+@pytest.mark.parametrize(("values", "expected"), (CHART_OPTIONS | NEWER_CHART_OPTIONS).items())
+def test_option_renders_valid_objects(values, expected):
     text = run_combined("helm", "template", "sojourn", CHART, IMAGE, f"--set={values}")
-    assert CHART_OPTIONS[values] in text
+    assert expected in text
     for it in filter(None, yaml.safe_load_all(text)):
         check_schema(it)
 
@@ -69,3 +83,37 @@ def test_wrong_value_is_rejected(values):
     assert WRONG_CHART_VALUES[values] in run_combined(
         "helm", "template", "sojourn", CHART, IMAGE, f"--set={values}", status=1
     )
+
+
+def render(chart, values):
+    """Returns the objects by kind and name."""
+    text = run("helm", "template", "sojourn", chart, IMAGE, f"--set={values}")
+    return {f"{it['kind']}/{it['metadata']['name']}": it for it in filter(None, yaml.safe_load_all(text))}
+
+
+@pytest.mark.parametrize(
+    ("values", "http_ports"),
+    [
+        ("http.enabled=auto", set()),
+        ("http.enabled=true", {7301}),
+        ("config.http.listen=[::]:8443", {8443}),
+        ("config.http.listen=127.0.0.1:8443", set()),
+    ],
+)
+def test_service_and_network_policy_carry_the_http_port(values, http_ports):
+    objects = render(CHART, f"{values},clients[0].name=shop,clients[0].namespace=shop")
+    assert {it["port"] for it in objects["Service/sojourn"]["spec"]["ports"]} == {6379, 7001} | http_ports
+    rules = objects["NetworkPolicy/sojourn"]["spec"]["ingress"]
+    assert {rule["ports"][0]["port"] for rule in rules if '"shop"' in json.dumps(rule)} == {6379} | http_ports
+
+
+def test_values_of_the_previous_release_keep_their_settings_and_ports(tmp_path):
+    """`helm upgrade --reuse-values` renders the new templates with the old values.yaml."""
+    reusing = shutil.copytree(CHART, tmp_path / "chart")
+    shutil.copy(previous_chart() / "values.yaml", reusing)
+    values = ",".join(option for option in CHART_OPTIONS if "certManager" not in option)
+    before = render(previous_chart(), values)
+    for chart in (CHART, reusing):
+        after = render(chart, values)
+        for name in ("ConfigMap/sojourn", "Service/sojourn", "Service/sojourn-nodes", "NetworkPolicy/sojourn"):
+            assert after[name] == before[name]

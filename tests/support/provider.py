@@ -24,9 +24,9 @@ def openssl(*arguments: str | Path, stdin: bytes = b"") -> bytes:
 
 
 class Provider(HTTPServer):
-    def __init__(self, key_file: Path) -> None:
-        super().__init__(("127.0.0.1", 0), Handler)
-        self.url = f"http://127.0.0.1:{self.server_port}"
+    def __init__(self, key_file: Path, host: str = "127.0.0.1") -> None:
+        super().__init__((host, 0), Handler)
+        self.url = f"http://{host}:{self.server_port}"
         self.key_file = key_file
         openssl("genrsa", "-out", key_file, "2048")
 

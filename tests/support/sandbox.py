@@ -4,15 +4,17 @@ import ctypes
 import socket
 import ssl
 import subprocess
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from tests.support import ROOT
 from tests.support.processes import run
 
 SANDBOX_SCRIPT = ROOT / "tests/engines/sandbox"
 CLONE_NEWNET = 0x4000_0000
+T = TypeVar("T")
 
 
 class Sandbox:
@@ -35,17 +37,21 @@ class Sandbox:
         """The path through which this process reaches a file system that only the sandbox has mounted."""
         return self.proc / "root" / inside.relative_to("/")
 
-    def connect(self, address: str, port: int) -> socket.socket:
-        """Connects to an IP address in the sandbox's network."""
+    def in_network(self, action: Callable[[], T]) -> T:
+        """Calls `action` in the sandbox's network. The sockets and processes that it creates stay there."""
 
-        def connect_inside() -> socket.socket:
+        def call_inside() -> T:
             with (self.proc / "ns/net").open() as network:
                 assert ctypes.CDLL(None).setns(network.fileno(), CLONE_NEWNET) == 0, "cannot enter the sandbox"
-            return socket.create_connection((address, port), timeout=30)
+            return action()
 
-        # Only this short-lived thread changes its namespace. The socket stays in the one where it was created.
+        # Only this short-lived thread changes its namespace.
         with ThreadPoolExecutor(1) as thread:
-            return thread.submit(connect_inside).result()
+            return thread.submit(call_inside).result()
+
+    def connect(self, address: str, port: int) -> socket.socket:
+        """Connects to an IP address in the sandbox's network."""
+        return self.in_network(lambda: socket.create_connection((address, port), timeout=30))
 
     def connect_tls(self, host: str, port: int, ca_certificate: str) -> ssl.SSLSocket:
         address = self.run("getent", "hosts", host).split()[0]

@@ -30,6 +30,23 @@ join:
 # The applications that get a Secret with their credentials, such as {name: shop, namespace: shop}.
 clients: []
 
+http:
+  # `auto` opens the port in a new `helm install`, and keeps its state in upgrades. With `helm template`, set `true`.
+  enabled: auto
+  # A TLS Secret to present instead of the node's certificate.
+  tlsSecret: ""
+  # [[http.gateway]] entries, such as {name: shop, namespace: shop, cookie: connect.sid, cookie_format: express}.
+  gateways: []
+  # [[http.oidc_provider]] entries, such as {name: sso, issuer: "https://sso.example", client_id: shop, namespace: shop}.
+  # For a private CA, add `caSecret`: the name of a Secret with `ca.crt`.
+  oidcProviders: []
+
+# The port for probes, metrics and the console.
+operations:
+  tls: false
+  # A TLS Secret to present instead of the node's certificate. It implies `tls`.
+  tlsSecret: ""
+
 redis:
   # Disable only in a service mesh or a private network. Clients still need the password.
   tls: true
@@ -71,6 +88,8 @@ zone:
 config: {}
 # The text of a grants file. If empty, every client has full access.
 grants: ""
+# Run `sojournd --check` with the nodes' volumes before each upgrade. `config` and `grants` are parsed in any case.
+checkFiles: auto
 
 persistence:
   size: 10Gi
@@ -110,6 +129,8 @@ networkPolicy:
   enabled: true
   # NetworkPolicy peers that may use the Redis port, in addition to this namespace and those in `clients`.
   redisFrom: []
+  # The same for the HTTP port, such as a gateway or an OIDC provider.
+  httpFrom: []
   # NetworkPolicy peers that may use the operations port.
   operationsFrom:
     - namespaceSelector:
@@ -118,13 +139,35 @@ networkPolicy:
 backup:
   enabled: false
   schedule: "47 2 * * *"
-  # Any volume source, such as {persistentVolumeClaim: {claimName: backups}}.
+  # Any volume source, such as {persistentVolumeClaim: {claimName: backups}}. With S3, it only stages files.
   volume: {}
+  # Retention: a number of backups, and an age such as 30d. By default, no backup is deleted.
+  keep: 0
+  keepFor: ""
+  s3:
+    # s3://BUCKET/PREFIX
+    url: ""
+    region: ""
+    # The URL of a server other than AWS, and a Secret with its `ca.crt`.
+    endpoint: ""
+    caSecret: ""
+    # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+    credentialsSecret: ""
+    # For workload identity instead, such as {eks.amazonaws.com/role-arn: ARN}.
+    serviceAccountAnnotations: {}
+
+restore:
+  # Any text, such as a date. Each new ID restores the backups once.
+  id: ""
+  # REGION or REGION/BACKUP. Default: all backups of this region.
+  from: ""
 
 # Requires the Prometheus operator.
 serviceMonitor:
   enabled: false
   labels: {}
+  # Replaces the chart's settings for an operations port with TLS.
+  tlsConfig: {}
 
 # Requires KEDA and serviceMonitor. `replicas` is then the minimum.
 autoscaling:

@@ -3,15 +3,31 @@
 import base64
 import json
 import ssl
+import subprocess
+from collections.abc import Mapping
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 from tests.support import ROOT
+from tests.support.pages import blocks, substitute
 from tests.support.polling import wait_until
+from tests.support.processes import run
 from tests.support.sandbox import Sandbox
+from tests.support.web import Response, fetch
 
+HERE = Path(__file__).resolve().parent
 CHART = str(ROOT / "deploy/helm/sojourn")
 TIMEOUT_S = 300
+GUIDE = "docs/deploy/kubernetes.md"
+IMAGE = "registry.example/sojourn"
+SERVICE = "sojourn.eu.svc.cluster.local"
+# The address at which pods reach the sandbox itself. See start-engine.
+HOST_ADDRESS = "10.77.0.1"
+GRANTS = "".join(
+    f'[[grant]]\nclient = "{client}"\nnamespaces = ["shop", "redis"]\nroles = ["app"]\n'
+    for client in ("shop", "default")
+)
 
 wait_on_kubernetes = partial(wait_until, timeout=TIMEOUT_S, interval=1)
 
@@ -28,11 +44,23 @@ class Engine:
         """Returns an object or a list from the Kubernetes API."""
         return json.loads(self.kubectl(namespace, "get", *arguments, "--output=json"))
 
-    def helm(self, action: str, region: str, *arguments: str) -> None:
+    def import_sojourn(self, binaries: Path, tag: str) -> None:
+        files = self.sandbox.home / f"sojourn-{tag}"
+        run(ROOT / "deploy/container/files", binaries, files)
+        self.sandbox.run(HERE / "import-image", files / "image", f"{IMAGE}:{tag}")
+
+    def helm(self, action: str, region: str, *arguments: str, status: int = 0) -> str:
         """Installs or upgrades a region, and waits until it is ready."""
-        self.sandbox.run(
-            "helm", action, "sojourn", CHART, "--namespace", region, "--wait", f"--timeout={TIMEOUT_S}s", *arguments
-        )
+        command = ["helm", action, "sojourn", CHART, "--namespace", region, "--wait", f"--timeout={TIMEOUT_S}s"]
+        return self.sandbox.run(*command, *arguments, status=status, stderr=subprocess.STDOUT)
+
+    def follow(self, page: str, heading: str, changes: Mapping[str, str] | None = None, status: int = 0) -> str:
+        """Runs the commands under a heading of the manual, and returns all of their output."""
+        (script,) = blocks(page, "sh", heading)
+        if changes:
+            assert all(text in script for text in changes), f"the commands under {heading} have changed"
+            script = substitute(script, changes)
+        return self.sandbox.run("bash", "-euo", "pipefail", "-c", script, status=status, stderr=subprocess.STDOUT)
 
     def secret(self, namespace: str, name: str) -> dict[str, str]:
         """Returns the decoded entries of a Secret."""
@@ -43,7 +71,7 @@ class Engine:
     def members(self) -> list[dict[str, Any]]:
         """Returns the members that have not been removed."""
         listed = json.loads(
-            self.kubectl("us", "exec", "sojourn-us-0", "-c", "sojournd", "--", "sojourn", "members", "--json")
+            self.kubectl("eu", "exec", "sojourn-eu-2", "-c", "sojournd", "--", "sojourn", "members", "--json")
         )
         return [member for member in listed["members"] if member["state"] != "removed"]
 
@@ -68,3 +96,35 @@ class Engine:
     def connect_to_redis(self, region: str, host: str) -> ssl.SSLSocket:
         """Opens a TLS connection that trusts only the CA certificate in the application's Secret."""
         return self.sandbox.connect_tls(host, 6379, self.secret(f"shop-{region}", "sojourn-client-shop")["ca.crt"])
+
+    def wait_for_log(self, pods: str, text: str) -> None:
+        """Waits until a pod of eu, given by its name or a selector, has logged the text."""
+        wait_on_kubernetes(
+            f"{pods} logs {text!r}", lambda: text in self.kubectl("eu", "logs", pods), ignore=(AssertionError,)
+        )
+
+    def fetch(
+        self,
+        path: str,
+        headers: Mapping[str, str] | None = None,
+        body: str = "",
+        *,
+        host: str = SERVICE,
+        port: int = 7301,
+    ) -> Response:
+        """Sends an HTTPS request to eu, and verifies the host name against the region's CA."""
+        connection = self.sandbox.connect_tls(host, port, self.secret("eu", "sojourn-operator")["ca.crt"])
+        return fetch(connection, path, (headers or {}).items(), body.encode() or None)
+
+    def create_session(self, api_key: str, host: str = SERVICE, **fields: object) -> Response:
+        headers = {"Authorization": f"Bearer {api_key}", "Content-Type": "application/json"}
+        body = json.dumps({"namespace": "shop", **fields})
+        return self.fetch("/sojourn.session.v1.SessionService/Create", headers, body, host=host)
+
+    def wait_for_key(self, api_key: str, status: int) -> None:
+        """Waits until each node of eu responds to the key with this status. The kubelet updates Secrets with a delay."""
+        hosts = [f"sojourn-eu-{ordinal}.sojourn-nodes.eu.svc.cluster.local" for ordinal in range(3)]
+        wait_on_kubernetes(
+            f"the key gets status {status}",
+            lambda: all(self.create_session(api_key, host).status == status for host in hosts),
+        )

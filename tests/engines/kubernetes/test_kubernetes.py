@@ -7,20 +7,17 @@ import ssl
 import subprocess
 import urllib.parse
 from collections import Counter
-from pathlib import Path
 
 import pytest
 
-from tests.engines.kubernetes.engine import TIMEOUT_S, Engine, wait_on_kubernetes
+from tests.engines.kubernetes.engine import HERE, IMAGE, TIMEOUT_S, Engine, wait_on_kubernetes
 from tests.engines.kubernetes.load import Load, Session, request_page
-from tests.support import ROOT, tools
-from tests.support.processes import run
+from tests.support import tools
 from tests.support.resp import Client
 
-HERE = Path(__file__).resolve().parent
 REGIONS = ("eu", "us")
 # The default requests of eight nodes do not fit on two cores.
-COMMON_VALUES = "--set=image.repository=test.invalid/sojourn,image.tag=1,resources.requests.cpu=50m"
+COMMON_VALUES = f"--set=image.repository={IMAGE},resources.requests.cpu=50m"
 BACKUP_CLAIM = {
     "apiVersion": "v1",
     "kind": "PersistentVolumeClaim",
@@ -32,34 +29,11 @@ BACKUP_CLAIM = {
 pytestmark = pytest.mark.scenario
 
 
-def unpack_containerd(directory: Path) -> None:
-    """Installing the package would start a daemon on the host."""
-    run("apt-get", "-qq", "download", "containerd", cwd=directory)
-    run("dpkg", "--extract", *directory.glob("*.deb"), directory)
-
-
-@pytest.fixture(scope="module")
-def engine(sandbox, binaries, has_failed):
-    tools.apt("binutils", "busybox-static", "containernetworking-plugins", "nftables", "openssl")
-    tools.conda("kubernetes-server=1.34", "kubernetes-client=1.34", tools.HELM, "coredns=1.8.4", "etcd=3", "runc=1")
-    tools.add_to_path(
-        tools.cached("containerd", Path("/etc/debian_version").read_text(), unpack_containerd) / "usr/bin"
-    )
-    modules = tools.npm("express@4.22.3", "express-session@1.19.0", "connect-redis@9.0.0", "redis@5.12.5")
-    sandbox.run(HERE / "start-engine")
-    run(ROOT / "deploy/container/files", binaries, sandbox.home / "sojourn")
-    sandbox.run(HERE / "import-image", sandbox.home / "sojourn/image", "test.invalid/sojourn:1")
-    sandbox.run(HERE / "import-express", modules)
-    print("Kubernetes is up.", flush=True)
-    yield Engine(sandbox)
-    if has_failed():
-        print(sandbox.run("kubectl", "get", "pods,pvc", "--all-namespaces"))
-        print(sandbox.run("kubectl", "events", "--all-namespaces", "--types=Warning"))
-
-
 @pytest.fixture(scope="module", autouse=True)
 def applications(engine: Engine) -> list[str]:
     """Follows the guide, and returns the addresses of the applications."""
+    modules = tools.npm("express@4.22.3", "express-session@1.19.0", "connect-redis@9.0.0", "redis@5.12.5")
+    engine.sandbox.run(HERE / "import-express", modules)
     for namespace in (*REGIONS, *(f"shop-{region}" for region in REGIONS)):
         engine.sandbox.run("kubectl", "create", "namespace", namespace)
         engine.sandbox.run("kubectl", "label", "namespace", namespace, "pod-security.kubernetes.io/enforce=restricted")

@@ -40,6 +40,7 @@ const VISIBLE_CLUSTER_FLAGS_BY_COMMAND: &[(&str, &[&str])] = &[
     ("kubernetes secrets", &[]),
     ("kubernetes configure", &[]),
     ("kubernetes check-redis", &[]),
+    ("kubernetes check-http", &[]),
     ("namespace key", &[]),
     ("import", &[]),
     ("export", &[]),

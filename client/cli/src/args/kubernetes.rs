@@ -29,6 +29,10 @@ Example:
     PreStop(PreStopArgs),
     /// Check that a Redis address accepts a password and serves commands.
     CheckRedis(CheckRedisArgs),
+    /// Check that an address serves the HTTP API with a trusted certificate.
+    CheckHttp(CheckHttpArgs),
+    /// Wait up to 10 minutes until a region's nodes are ready.
+    Wait(WaitForRegionArgs),
 }
 
 /// The arguments of `sojourn kubernetes secrets`.
@@ -87,6 +91,22 @@ pub(crate) struct SecretsArgs {
     /// Issue no certificates, because another tool such as cert-manager does.
     #[arg(long, conflicts_with = "ca_secret")]
     pub(crate) no_certificates: bool,
+    /// Generate API keys, and give applications this URL of the HTTP port.
+    #[arg(long, value_name = "URL")]
+    pub(crate) http_url: Option<String>,
+    /// Fail instead of generating keys, because a backup will be restored.
+    #[arg(long)]
+    pub(crate) restoring: bool,
+    // The chart passes the remaining options as variables, which the image of an earlier release ignores.
+    /// First validate settings.json and grants.toml in this directory.
+    #[arg(long, env = "SOJOURN_VALIDATE", value_name = "DIR")]
+    pub(crate) validate: Option<PathBuf>,
+    /// Keep the replica count if a later manifest omits it.
+    #[arg(long, env = "SOJOURN_PRESERVE_REPLICAS")]
+    pub(crate) preserve_replicas: bool,
+    /// Raise the replica count to this minimum of the autoscaler.
+    #[arg(long, env = "SOJOURN_AUTOSCALING_MIN", value_name = "COUNT", requires = "preserve_replicas")]
+    pub(crate) autoscaling_min: Option<u64>,
 }
 
 /// An application's client name, and the Secret that receives its credentials.
@@ -186,4 +206,32 @@ pub(crate) struct CheckRedisArgs {
     /// Use TLS, and trust the CA certificates in this file.
     #[arg(long, value_name = "FILE")]
     pub(crate) ca_file: Option<PathBuf>,
+}
+
+/// The arguments of `sojourn kubernetes check-http`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  sojourn kubernetes check-http sojourn:7301 --ca-file ca.crt")]
+pub(crate) struct CheckHttpArgs {
+    /// Address of the Service's HTTP port.
+    #[arg(value_name = "HOST:PORT")]
+    pub(crate) address: String,
+    /// Trust the CA certificates in this file.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) ca_file: PathBuf,
+}
+
+/// The arguments of `sojourn kubernetes wait`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  sojourn kubernetes wait --region eu --nodes 3")]
+pub(crate) struct WaitForRegionArgs {
+    /// Name of the region.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) region: String,
+    /// Number of nodes that must be ready.
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) nodes: usize,
 }

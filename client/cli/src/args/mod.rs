@@ -42,7 +42,8 @@ pub(crate) use self::import::{
 };
 pub(crate) use self::keys::KeysCommand;
 pub(crate) use self::kubernetes::{
-    CheckRedisArgs, ClientSecret, ConfigurePodArgs, KubernetesCommand, PodArgs, PreStopArgs, SecretsArgs,
+    CheckHttpArgs, CheckRedisArgs, ClientSecret, ConfigurePodArgs, KubernetesCommand, PodArgs, PreStopArgs,
+    SecretsArgs, WaitForRegionArgs,
 };
 pub(crate) use self::namespace::{ExportArgs, ImportArgs, NamespaceCommand, RequestRegionAndTimeoutArgs};
 pub(crate) use self::node_change::{

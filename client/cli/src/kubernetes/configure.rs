@@ -2,7 +2,10 @@
 //!
 //! The shared settings are JSON because Helm stores all numbers as floats, and writes them to TOML as such.
 
+use std::path::Path;
+
 use serde_json::json;
+use sojourn_node::access::Grants;
 use sojourn_node::config::Config;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
@@ -11,7 +14,7 @@ use toml::{Table, Value};
 use super::api::KubernetesApi;
 use super::read_text_file;
 use super::volume::DataVolume;
-use crate::args::ConfigurePodArgs;
+use crate::args::{ConfigurePodArgs, PodArgs};
 
 pub(super) async fn run(args: &ConfigurePodArgs, output: &Output) -> Result<(), CliError> {
     let pod = &args.pod.pod;
@@ -24,7 +27,8 @@ pub(super) async fn run(args: &ConfigurePodArgs, output: &Output) -> Result<(), 
         Some(node) => fetch_node_label(node, &args.zone_label).await?,
         None => None,
     };
-    let text = render_config(&read_text_file(&args.settings)?, args, zone.as_deref())?;
+    let text =
+        render_config(&read_text_file(&args.settings)?, &args.pod, &args.certificates, zone.as_deref())?;
     std::fs::write(&args.file, text)
         .map_err(|error| CliError::from_file_error("cannot write", &args.file, error))?;
     output.print_line(match &zone {
@@ -35,6 +39,18 @@ pub(super) async fn run(args: &ConfigurePodArgs, output: &Output) -> Result<(), 
     Ok(())
 }
 
+/// Parses the chart's ConfigMap, which is mounted at `directory`, as the StatefulSet's first pod would.
+pub(super) fn validate(directory: &Path, stateful_set: &str) -> Result<(), CliError> {
+    // Parsing opens none of the pod's own paths, so any directory can stand in for them.
+    let pod = PodArgs { pod: format!("{stateful_set}-0"), volume: directory.to_owned() };
+    render_config(&read_text_file(&directory.join("settings.json"))?, &pod, directory, None)?;
+    let grants = directory.join("grants.toml");
+    if grants.exists() {
+        Grants::read(&grants).map_err(|error| CliError::Usage(format!("invalid grants: {error}")))?;
+    }
+    Ok(())
+}
+
 async fn fetch_node_label(node: &str, label: &str) -> Result<Option<String>, CliError> {
     let object = KubernetesApi::from_pod_environment()?.get(&format!("/api/v1/nodes/{node}")).await?;
     let object = object.ok_or_else(|| CliError::Other(format!("Kubernetes has no node {node}")))?;
@@ -42,15 +58,18 @@ async fn fetch_node_label(node: &str, label: &str) -> Result<Option<String>, Cli
 }
 
 /// Adds the pod's own settings to the shared ones, and returns the validated configuration as TOML.
-fn render_config(shared_json: &str, args: &ConfigurePodArgs, zone: Option<&str>) -> Result<String, CliError> {
-    let invalid = |problem: &dyn std::fmt::Display| {
-        CliError::Usage(format!("invalid settings in {}: {problem}", args.settings.display()))
-    };
-    let pod = &args.pod.pod;
-    let certificate_file = |name: &str| args.certificates.join(name).display().to_string();
+fn render_config(
+    shared_json: &str,
+    args: &PodArgs,
+    certificates: &Path,
+    zone: Option<&str>,
+) -> Result<String, CliError> {
+    let invalid = |problem: &dyn std::fmt::Display| CliError::Usage(format!("invalid settings: {problem}"));
+    let pod = &args.pod;
+    let certificate_file = |name: &str| certificates.join(name).display().to_string();
     let mut own_settings = vec![
         ("node", "name", pod.clone()),
-        ("node", "data_dir", DataVolume(&args.pod.volume).data_dir().display().to_string()),
+        ("node", "data_dir", DataVolume(&args.volume).data_dir().display().to_string()),
         ("tls", "cert_file", certificate_file(&format!("{pod}.crt"))),
         ("tls", "key_file", certificate_file(&format!("{pod}.key"))),
         ("tls", "ca_file", certificate_file("ca.crt")),
@@ -73,12 +92,9 @@ fn render_config(shared_json: &str, args: &ConfigurePodArgs, zone: Option<&str>)
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use serde_json::Value as Json;
 
     use super::*;
-    use crate::args::PodArgs;
 
     fn render(change: impl FnOnce(&mut Json), zone: Option<&str>) -> Result<Config, String> {
         let mut shared = json!({
@@ -86,15 +102,9 @@ mod tests {
             "keys": { "cluster_key_file": "/keys/cluster.key" },
         });
         change(&mut shared);
-        let args = ConfigurePodArgs {
-            settings: "in.json".into(),
-            file: "out.toml".into(),
-            pod: PodArgs { pod: "eu-4".to_owned(), volume: "/volume".into() },
-            certificates: "/tls".into(),
-            kubernetes_node: None,
-            zone_label: String::new(),
-        };
-        let text = render_config(&shared.to_string(), &args, zone).map_err(|error| error.to_string())?;
+        let pod = PodArgs { pod: "eu-4".to_owned(), volume: "/volume".into() };
+        let text = render_config(&shared.to_string(), &pod, Path::new("/tls"), zone)
+            .map_err(|error| error.to_string())?;
         Ok(Config::parse(&text).unwrap())
     }
 

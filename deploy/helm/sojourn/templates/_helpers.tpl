@@ -1,3 +1,8 @@
+{{/*
+`helm upgrade --reuse-values` ignores this chart's values.yaml, and uses that of the installed release. Templates must
+therefore work without any value that was added later, as in `(.Values.http).gateways`.
+*/}}
+
 {{/* The name of the client Service, and the prefix of all other names. */}}
 {{- define "sojourn.name" -}}
 {{- .Values.fullnameOverride | default (ternary .Release.Name (printf "%s-sojourn" .Release.Name) (contains "sojourn" .Release.Name)) -}}

@@ -1,9 +1,15 @@
-{{/* The spec of the Job that runs `sojourn kubernetes secrets`. Takes (list ROOT SERVICE_ACCOUNT). */}}
+{{/* The spec of the Job that runs `sojourn kubernetes secrets`. Takes (list ROOT SERVICE_ACCOUNT HOOK). HOOK is empty for the CronJob. */}}
 {{- define "sojourn.secretsJobSpec" -}}
-{{- $account := last . }}
+{{- $account := index . 1 }}
+{{- $hook := last . }}
 {{- with first . -}}
 backoffLimit: 2
 activeDeadlineSeconds: 600
+# Exit code 2 means invalid values, which a retry cannot fix.
+podFailurePolicy:
+  rules:
+    - action: FailJob
+      onExitCodes: {operator: In, values: [2]}
 template:
   metadata:
     labels:
@@ -46,6 +52,28 @@ template:
           {{- if .Values.tls.certManager.enabled }}
           - --no-certificates
           {{- end }}
+          {{- if include "sojourn.generatesApiKeys" . }}
+          - --http-url=https://{{ include "sojourn.httpAddress" . }}
+          {{- end }}
+          {{- if (.Values.restore).id }}
+          - --restoring
+          {{- end }}
+    {{- if $hook }}
+        # These are variables because the image of an earlier release would reject them as flags.
+        env:
+          - {name: SOJOURN_VALIDATE, value: /run/settings}
+          {{- if include "sojourn.isRendered" . }}
+          - {name: SOJOURN_PRESERVE_REPLICAS, value: "true"}
+          {{- if .Values.autoscaling.enabled }}
+          - {name: SOJOURN_AUTOSCALING_MIN, value: "{{ int .Values.replicas }}"}
+          {{- end }}
+          {{- end }}
+        volumeMounts:
+          - {name: settings, mountPath: /run/settings, readOnly: true}
+    volumes:
+      - name: settings
+        configMap: {name: {{ include "sojourn.name" . }}-setup}
+    {{- end }}
 {{- end }}
 {{- end }}
 
@@ -57,14 +85,14 @@ keys: {{ quote .Values.keys.existingSecret }}
 passwords: {{ quote .Values.passwords.existingSecret }}
 {{- end }}
 
-{{/* The Job's service account and permissions. Takes (list ROOT SERVICE_ACCOUNT ANNOTATIONS). */}}
+{{/* The Job's service account and permissions. Takes (list ROOT SERVICE_ACCOUNT HOOK). */}}
 {{- define "sojourn.secretsRbac" -}}
 {{- $root := first . }}
 {{- $account := index . 1 }}
-{{- $annotations := last . }}
+{{- $hook := last . }}
 {{- $name := include "sojourn.name" $root }}
 {{- $own := list }}
-{{- range list "ca" "keys" "passwords" "nodes" "operator" "backup" }}
+{{- range list "ca" "keys" "passwords" "api-keys" "nodes" "operator" "backup" }}
 {{- $own = append $own (print $name "-" .) }}
 {{- end }}
 {{- range $root.Values.otherRegions }}
@@ -78,7 +106,8 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   {{- include "sojourn.metadata" (list $root $account) | nindent 2 }}
-  annotations: {{ toJson $annotations }}
+    {{- with $hook.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  annotations: {{ $hook.annotations | default dict | toJson }}
 {{- range $namespace, $secrets := $secretsByNamespace }}
 {{- /* Two installations with the same name can serve one application namespace. */}}
 {{- $role := printf "%s.%s" $account $root.Release.Namespace }}
@@ -90,7 +119,8 @@ metadata:
   namespace: {{ quote $namespace }}
   labels:
     {{- include "sojourn.labels" $root | nindent 4 }}
-  annotations: {{ toJson $annotations }}
+    {{- with $hook.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  annotations: {{ $hook.annotations | default dict | toJson }}
 rules:
   - apiGroups: [""]
     resources: [secrets]
@@ -104,6 +134,16 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [list]
+  {{- if and $hook (include "sojourn.isRendered" $root) }}
+  # To recognize volumes that no node has used, and to preserve the replica count.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list]
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    resourceNames: [{{ include "sojourn.statefulSet" $root }}]
+    verbs: [get, patch]
+  {{- end }}
   {{- with include "sojourn.givenSecrets" $root | fromYaml | values | compact | sortAlpha }}
   - apiGroups: [""]
     resources: [secrets]
@@ -119,7 +159,8 @@ metadata:
   namespace: {{ quote $namespace }}
   labels:
     {{- include "sojourn.labels" $root | nindent 4 }}
-  annotations: {{ toJson $annotations }}
+    {{- with $hook.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  annotations: {{ $hook.annotations | default dict | toJson }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $role }}}
 subjects:
   - {kind: ServiceAccount, name: {{ $account }}, namespace: {{ quote $root.Release.Namespace }}}

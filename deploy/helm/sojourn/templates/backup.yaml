@@ -1,5 +1,15 @@
+{{- $name := print (include "sojourn.name" .) "-backup" }}
+{{- if (.Values.backup.s3).url }}
+---
+# The identity of the backup and restore jobs at a cloud provider. It has no Kubernetes permissions.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "sojourn.metadata" (list . $name) | nindent 2 }}
+  annotations: {{ .Values.backup.s3.serviceAccountAnnotations | default dict | toJson }}
+{{- end }}
 {{- if .Values.backup.enabled }}
-{{- $name := print (include "sojourn.name" .) "-backup" -}}
+---
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -16,29 +26,19 @@ spec:
             {{- include "sojourn.labels" . | nindent 12 }}
             app.kubernetes.io/component: backup
         spec:
-          {{- include "sojourn.podDefaults" . | nindent 10 }}
-          automountServiceAccountToken: false
-          restartPolicy: Never
+          {{- include "sojourn.backupPod" (list . "backup") | nindent 10 }}
           containers:
             - name: backup
-              {{- include "sojourn.containerDefaults" . | nindent 14 }}
-              resources: {{ toJson .Values.jobResources }}
-              # Use a subdirectory, so that `sojourn restore` does not find the file system's lost+found.
-              command: [/usr/bin/sojourn, backup, /backups/{{ .Values.region }}]
-              args: [--key-file=/run/keys/backup.key, --region={{ .Values.region }}]
-              env:
-                {{- include "sojourn.cliEnvironment" . | nindent 16 }}
-              volumeMounts:
-                - {name: backups, mountPath: /backups}
-                - {name: client, mountPath: /run/client, readOnly: true}
-                - {name: keys, mountPath: /run/keys, readOnly: true}
-          volumes:
-            - {{ merge (dict "name" "backups") .Values.backup.volume | toJson }}
-            - name: client
-              secret: {secretName: {{ $name }}}
-            - name: keys
-              secret:
-                secretName: {{ include "sojourn.keysSecret" . | quote }}
-                items:
-                  - {key: backup.key, path: backup.key}
+              {{- include "sojourn.backupContainer" . | nindent 14 }}
+              # Each region has its own directory and retention. That also hides a file system's lost+found.
+              command: [/usr/bin/sojourn, backup, {{ printf "%s/%s" (include "sojourn.backupLocation" .) .Values.region | quote }}]
+              args:
+                - --key-file=/run/keys/backup.key
+                - --region={{ .Values.region }}
+                {{- with .Values.backup.keep }}
+                - --keep={{ int . }}
+                {{- end }}
+                {{- with .Values.backup.keepFor }}
+                - --keep-for={{ . }}
+                {{- end }}
 {{- end }}

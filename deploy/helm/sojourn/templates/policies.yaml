@@ -17,6 +17,8 @@ spec:
 {{- range (include "sojourn.clients" . | fromYaml).clients }}
 {{- $namespaces = append $namespaces .namespace }}
 {{- end }}
+{{- $isListed := dict "key" "kubernetes.io/metadata.name" "operator" "In" "values" (uniq $namespaces) }}
+{{- $applications := dict "namespaceSelector" (dict "matchExpressions" (list $isListed)) }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -33,13 +35,12 @@ spec:
         - {port: 7001}
     - ports:
         - {port: 6379}
-      from:
-        - namespaceSelector:
-            matchExpressions:
-              - {key: kubernetes.io/metadata.name, operator: In, values: {{ uniq $namespaces | toJson }}}
-        {{- range .Values.networkPolicy.redisFrom }}
-        - {{ toJson . }}
-        {{- end }}
+      from: {{ prepend (.Values.networkPolicy.redisFrom | default list) $applications | toJson }}
+    {{- with include "sojourn.httpPort" . }}
+    - ports:
+        - {port: {{ . }}}
+      from: {{ prepend ($.Values.networkPolicy.httpFrom | default list) $applications | toJson }}
+    {{- end }}
     {{- /* An empty `from` would admit every source. Kubelet probes come from the host and need no rule. */}}
     {{- with .Values.networkPolicy.operationsFrom }}
     - ports:

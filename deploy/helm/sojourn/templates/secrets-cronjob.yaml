@@ -11,4 +11,4 @@ spec:
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
-      {{- include "sojourn.secretsJobSpec" (list . $name) | nindent 6 }}
+      {{- include "sojourn.secretsJobSpec" (list . $name dict) | nindent 6 }}

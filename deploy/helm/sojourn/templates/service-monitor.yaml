@@ -16,4 +16,18 @@ spec:
   jobLabel: app.kubernetes.io/name
   endpoints:
     - port: operations
+      {{- if eq (include "sojourn.operationsScheme" .) "https" }}
+      scheme: https
+      {{- with .Values.serviceMonitor.tlsConfig }}
+      tlsConfig: {{ toJson . }}
+      {{- else }}
+      tlsConfig:
+        # Prometheus dials pod IP addresses, which are not in the certificates.
+        serverName: {{ include "sojourn.serviceHost" . }}
+        ca:
+          secret:
+            name: {{ (.Values.operations).tlsSecret | default (print (include "sojourn.name" .) "-operator") | quote }}
+            key: ca.crt
+      {{- end }}
+      {{- end }}
 {{- end }}

@@ -15,6 +15,9 @@ spec:
     # A service mesh would infer a plaintext protocol from the port names.
     - {name: redis, port: 6379, appProtocol: tcp}
     - {name: grpc, port: 7001, appProtocol: tcp}
+    {{- with include "sojourn.httpPort" . }}
+    - {name: https, port: {{ . }}, appProtocol: https}
+    {{- end }}
 ---
 # This Service gives each pod its DNS name.
 apiVersion: v1
@@ -39,4 +42,7 @@ spec:
   ports:
     - {name: redis, port: 6379, appProtocol: tcp}
     - {name: grpc, port: 7001, appProtocol: tcp}
-    - {name: operations, port: 7081, appProtocol: http}
+    - {name: operations, port: 7081, appProtocol: {{ include "sojourn.operationsScheme" . }}}
+    {{- with include "sojourn.httpPort" . }}
+    - {name: https, port: {{ . }}, appProtocol: https}
+    {{- end }}

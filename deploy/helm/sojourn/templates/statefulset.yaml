@@ -1,4 +1,5 @@
 {{- $name := include "sojourn.name" . }}
+{{- $scheme := include "sojourn.operationsScheme" . | upper }}
 {{- $statefulSet := include "sojourn.statefulSet" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -8,11 +9,12 @@ spec:
   serviceName: {{ $name }}-nodes
   {{- if not .Values.autoscaling.enabled }}
   replicas: {{ int .Values.replicas }}
-  {{- else }}
-  {{- /* The autoscaler owns the count, but dropping the field from a running StatefulSet resets it to 1. */}}
-  {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $statefulSet }}
-  replicas: {{ .spec.replicas }}
-  {{- end }}
+  {{- else if not (include "sojourn.isRendered" .) }}
+  {{- /*
+  The autoscaler owns the count, but dropping the field from a running StatefulSet resets it to 1. A rendered chart
+  must drop it, so its setup job prevents the reset.
+  */}}
+  replicas: {{ lookup "apps/v1" "StatefulSet" .Release.Namespace $statefulSet | dig "spec" "replicas" .Values.replicas | int }}
   {{- end }}
   # The bootstrap node needs responses from the other seeds before it can become ready.
   podManagementPolicy: Parallel
@@ -50,12 +52,9 @@ spec:
         {{- end }}
       initContainers:
         - name: configure
-          {{- include "sojourn.containerDefaults" . | nindent 10 }}
-          command: [/usr/bin/sojourn, kubernetes, configure, /run/settings/settings.json, /etc/sojourn/sojournd.toml]
+          {{- include "sojourn.configureContainer" . | nindent 10 }}
           args:
             - --pod=$(POD_NAME)
-            - --volume=/var/lib/sojourn
-            - --certificates=/run/certificates
             {{- if .Values.zone.fromNodeLabel }}
             - --kubernetes-node=$(NODE_NAME)
             - {{ print "--zone-label=" .Values.zone.label | quote }}
@@ -67,13 +66,6 @@ spec:
             - name: NODE_NAME
               valueFrom:
                 fieldRef: {fieldPath: spec.nodeName}
-          resources: {{ toJson .Values.jobResources }}
-          volumeMounts:
-            # Without this mount, the runtime would create an anonymous volume for the image's VOLUME.
-            - {name: data, mountPath: /var/lib/sojourn, readOnly: true}
-            - {name: configuration, mountPath: /etc/sojourn}
-            - {name: settings, mountPath: /run/settings, readOnly: true}
-            - {name: certificates, mountPath: /run/certificates, readOnly: true}
       containers:
         - name: sojournd
           {{- include "sojourn.containerDefaults" . | nindent 10 }}
@@ -83,11 +75,16 @@ spec:
             - name: SOJOURN_POD
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            # Through this directory, `sojournd --recover-majority` reaches the running node.
+            - {name: SOJOURND_RECOVERY_DIR, value: /run/sojourn-recovery}
             {{- include "sojourn.cliEnvironment" . | nindent 12 }}
           ports:
             - {name: grpc, containerPort: 7001}
             - {name: redis, containerPort: 6379}
             - {name: operations, containerPort: 7081}
+            {{- with include "sojourn.httpPort" . }}
+            - {name: https, containerPort: {{ . }}}
+            {{- end }}
           lifecycle:
             postStart:
               exec:
@@ -102,64 +99,30 @@ spec:
                   - --drain-timeout={{ int .Values.drainTimeoutSeconds }}s
           # /livez responds once the database is open, which takes longer for a large database.
           startupProbe:
-            httpGet: {path: /livez, port: operations}
+            httpGet: {path: /livez, port: operations, scheme: {{ $scheme }}}
             periodSeconds: 1
             failureThreshold: 600
             terminationGracePeriodSeconds: 30
           livenessProbe:
-            httpGet: {path: /livez, port: operations}
+            httpGet: {path: /livez, port: operations, scheme: {{ $scheme }}}
             timeoutSeconds: 5
             terminationGracePeriodSeconds: 30
           # A restarted pod is ready only once its peers can reach it at its new address, and it has caught up.
           # Rollouts and evictions wait for that before they stop the next pod.
           readinessProbe:
-            httpGet: {path: "/readyz?wait_for_peers", port: operations}
+            httpGet: {path: "/readyz?wait_for_peers", port: operations, scheme: {{ $scheme }}}
             periodSeconds: 2
             timeoutSeconds: 2
           resources: {{ toJson .Values.resources }}
-          # No mount has a subPath, which would keep renewed certificates from reaching the running node.
           volumeMounts:
-            - {name: data, mountPath: /var/lib/sojourn}
-            - {name: configuration, mountPath: /etc/sojourn, readOnly: true}
-            - {name: settings, mountPath: /run/settings, readOnly: true}
-            - {name: certificates, mountPath: /run/certificates, readOnly: true}
-            - {name: operator, mountPath: /run/client, readOnly: true}
-            - {name: keys, mountPath: /run/keys, readOnly: true}
-            - {name: passwords, mountPath: /run/passwords, readOnly: true}
-            {{- range .Values.extraVolumeMounts }}
-            - {{ toJson . }}
-            {{- end }}
+            - {name: sojourn-recovery, mountPath: /run/sojourn-recovery}
+            {{- include "sojourn.nodeVolumeMounts" . | nindent 12 }}
       volumes:
-        - name: configuration
-          emptyDir: {}
+        - name: sojourn-recovery
+          emptyDir: {medium: Memory, sizeLimit: 1Mi}
         - name: settings
           configMap: {name: {{ $name }}}
-        - name: certificates
-          {{- if .Values.tls.certManager.enabled }}
-          projected:
-            sources:
-              {{- range until (int .Values.maxReplicas) }}
-              - secret:
-                  name: {{ $statefulSet }}-{{ . }}-tls
-                  items:
-                    - {key: tls.crt, path: {{ $statefulSet }}-{{ . }}.crt}
-                    - {key: tls.key, path: {{ $statefulSet }}-{{ . }}.key}
-                    {{- if eq . 0 }}
-                    - {key: ca.crt, path: ca.crt}
-                    {{- end }}
-              {{- end }}
-          {{- else }}
-          secret: {secretName: {{ $name }}-nodes}
-          {{- end }}
-        - name: operator
-          secret: {secretName: {{ $name }}-operator}
-        - name: keys
-          secret: {secretName: {{ include "sojourn.keysSecret" . | quote }}}
-        - name: passwords
-          secret: {secretName: {{ include "sojourn.passwordsSecret" . | quote }}}
-        {{- range .Values.extraVolumes }}
-        - {{ toJson . }}
-        {{- end }}
+        {{- include "sojourn.nodeVolumes" . | nindent 8 }}
   volumeClaimTemplates:
     - metadata:
         name: data

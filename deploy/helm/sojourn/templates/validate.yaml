@@ -14,8 +14,23 @@
 {{- if and .Values.dns.externalDns (not .Values.dns.domain) }}
 {{- fail "dns.externalDns needs dns.domain" }}
 {{- end }}
-{{- if and .Values.backup.enabled (not .Values.backup.volume) }}
-{{- fail "backup.enabled needs backup.volume" }}
+{{- range $key, $value := dict "backup.enabled" .Values.backup.enabled "restore.id" (.Values.restore).id }}
+{{- if and $value (not (or $.Values.backup.volume ($.Values.backup.s3).url)) }}
+{{- fail (printf "%s needs backup.volume or backup.s3.url" $key) }}
+{{- end }}
+{{- end }}
+{{- if and (.Values.restore).from (not .Values.restore.id) }}
+{{- fail "restore.from needs restore.id" }}
+{{- end }}
+{{- range $key, $setting := dict "gateways" "gateway" "oidcProviders" "oidc_provider" "tlsSecret" "cert_file" }}
+{{- if get ($.Values.http | default dict) $key }}
+{{- if not (include "sojourn.httpEnabled" $) }}
+{{- fail (printf "http.%s needs the HTTP port, but http.enabled is false" $key) }}
+{{- end }}
+{{- if hasKey ($.Values.config.http | default dict) $setting }}
+{{- fail (printf "use only one of http.%s and config.http.%s" $key $setting) }}
+{{- end }}
+{{- end }}
 {{- end }}
 {{- if .Values.tls.certManager.enabled }}
 {{- if not .Values.tls.certManager.issuerRef.name }}

@@ -3,7 +3,9 @@
 //!
 //! The Secrets do not belong to the Helm release, so upgrades and `helm uninstall` leave them unchanged.
 
+mod api_keys;
 mod authority;
+mod claims;
 mod plan;
 mod secret;
 #[cfg(test)]
@@ -11,14 +13,14 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value as Json, json};
+use serde_json::json;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::Output;
 use time::{Duration, OffsetDateTime};
 
-use self::plan::{Installation, VolumeOwner, WriteMode};
-use self::secret::{INSTALLATION_LABEL, Secret};
+use self::plan::{Installation, WriteMode};
+use self::secret::Secret;
 use super::api::KubernetesApi;
 use crate::args::SecretsArgs;
 
@@ -28,7 +30,7 @@ pub(super) async fn run(args: &SecretsArgs, output: &Output) -> Result<(), CliEr
         args,
         namespace: &api.namespace,
         secrets: BTreeMap::new(),
-        volumes: fetch_volume_owners(&api, &args.name).await?,
+        volumes: claims::fetch_claims(&api, &args.name).await?,
         now: OffsetDateTime::UNIX_EPOCH + Duration::milliseconds(host::now_unix_ms().cast_signed()),
     };
     for id in installation.secret_ids() {
@@ -54,21 +56,4 @@ pub(super) async fn run(args: &SecretsArgs, output: &Output) -> Result<(), CliEr
     let written: Vec<String> = plan.writes.iter().map(|write| write.id.to_string()).collect();
     output.print_json(&json!({ "written": written, "warnings": plan.warnings }));
     Ok(())
-}
-
-/// Returns the cluster and region of each of the installation's data volumes.
-async fn fetch_volume_owners(api: &KubernetesApi, installation: &str) -> Result<Vec<VolumeOwner>, CliError> {
-    let path = format!(
-        "/api/v1/namespaces/{}/persistentvolumeclaims?labelSelector={INSTALLATION_LABEL}%3D{installation}",
-        api.namespace
-    );
-    let list = api.get(&path).await?.unwrap_or_default();
-    // Treating an unexpected response as an empty list would allow new keys for existing data.
-    let claims = list["items"].as_array();
-    let claims = claims.ok_or_else(|| CliError::Other(format!("{path} did not return a list")))?;
-    let owner = |claim: &Json| {
-        let label = |name: &str| claim["metadata"]["labels"][name].as_str().unwrap_or_default().to_owned();
-        VolumeOwner { cluster_id: label("sojourn/cluster-id"), region: label("sojourn/region") }
-    };
-    Ok(claims.iter().map(owner).collect())
 }

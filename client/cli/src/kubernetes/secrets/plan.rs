@@ -1,7 +1,7 @@
 //! Decides which Secrets to write, from those that exist. This module does no I/O and reads no clock.
 //!
 //! # Invariants
-//! - A key is generated only if its Secret is missing and the region has no data volume.
+//! - A key is generated only if its Secret is missing and no volume of the region can contain data.
 //! - The root CA's key is written only to the CA's Secret.
 //! - A Secret that a user or another installation created is never overwritten.
 
@@ -12,7 +12,9 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use time::{Duration, OffsetDateTime};
 
+use super::api_keys;
 use super::authority::{Authority, Credential, Subject, generate_root};
+use super::claims::Claim;
 use super::secret::{Entries, Secret, SecretId, manifest, required_entry};
 use crate::args::{ClientSecret, SecretsArgs};
 
@@ -28,19 +30,13 @@ const BUILT_IN_CLIENTS: [&str; 2] = ["operator", "backup"];
 /// How long before its CA expires the command starts to warn.
 const CA_EXPIRY_WARNING: Duration = Duration::days(365);
 
-/// The cluster and region whose data is on a volume.
-pub(super) struct VolumeOwner {
-    pub(super) cluster_id: String,
-    pub(super) region: String,
-}
-
 /// The settings and the current state of one installation of the chart.
 pub(super) struct Installation<'a> {
     pub(super) args: &'a SecretsArgs,
     pub(super) namespace: &'a str,
     /// The Secrets from [`Self::secret_ids`] that exist.
     pub(super) secrets: BTreeMap<SecretId, Secret>,
-    pub(super) volumes: Vec<VolumeOwner>,
+    pub(super) volumes: Vec<Claim>,
     pub(super) now: OffsetDateTime,
 }
 
@@ -74,6 +70,7 @@ impl Installation<'_> {
         let mut ids: Vec<_> = generated.map(|suffix| self.generated_id(suffix)).collect();
         ids.extend(given.into_iter().flatten().map(|name| self.local_id(name)));
         ids.extend(args.other_regions.iter().map(|region| self.join_id(region)));
+        ids.extend(args.http_url.is_some().then(|| self.generated_id("api-keys")));
         ids.extend(args.clients.iter().map(client_id));
         ids
     }
@@ -92,8 +89,9 @@ impl Installation<'_> {
                 self.update(&mut plan, id, entries)?;
             }
         }
+        let api_keys = self.plan_api_keys(&mut plan)?;
         for client in &self.args.clients {
-            self.plan_client(&mut plan, authority.as_ref(), client, &redis_password)?;
+            self.plan_client(&mut plan, authority.as_ref(), client, &redis_password, &api_keys)?;
         }
         for region in &self.args.other_regions {
             self.plan_join_secret(&mut plan, authority.as_ref(), region, &keys)?;
@@ -103,12 +101,11 @@ impl Installation<'_> {
 
     /// Rejects a change of the cluster ID or region, because the existing nodes could not start again.
     fn check_volumes(&self) -> Result<(), CliError> {
-        let differs = |owner: &&VolumeOwner| {
-            owner.cluster_id != self.args.cluster_id || owner.region != self.args.region
-        };
+        let differs =
+            |owner: &&Claim| owner.cluster_id != self.args.cluster_id || owner.region != self.args.region;
         match self.volumes.iter().find(differs) {
             None => Ok(()),
-            Some(VolumeOwner { cluster_id, region }) => Err(CliError::Other(format!(
+            Some(Claim { cluster_id, region, .. }) => Err(CliError::Other(format!(
                 "the existing data volumes belong to region {region:?} of cluster {cluster_id:?}; the region \
                  and the cluster ID cannot be changed"
             ))),
@@ -122,6 +119,11 @@ impl Installation<'_> {
         let all_keys = || SHARED_KEYS.into_iter().chain([DISK_KEY]);
         let Some(existing) = self.secrets.get(&id) else {
             self.ensure_no_data(&id)?;
+            if self.args.restoring && joined_keys.is_empty() {
+                return Err(CliError::Usage(format!(
+                    "Secret {id} is missing, and new keys cannot read a backup; restore the saved keys first"
+                )));
+            }
             let mut keys = generate_secrets(all_keys());
             keys.extend(joined_keys);
             self.create(plan, id, keys.clone());
@@ -169,6 +171,23 @@ impl Installation<'_> {
         PASSWORDS.iter().try_for_each(|key| required_entry(&id, &passwords, key).map(drop))?;
         // Nodes ignore trailing line breaks in a password file.
         Ok(required_entry(&id, &passwords, REDIS_PASSWORD)?.trim_end_matches(['\r', '\n']).to_owned())
+    }
+
+    /// Returns the entries of the Secret with the API keys, or none if the chart does not manage any.
+    fn plan_api_keys(&self, plan: &mut Plan) -> Result<Entries, CliError> {
+        if self.args.http_url.is_none() {
+            return Ok(Entries::new());
+        }
+        let id = self.generated_id("api-keys");
+        let existing = self.secrets.get(&id).map(|secret| &secret.entries);
+        let clients = self.args.clients.iter().map(|client| client.client.as_str());
+        let entries =
+            api_keys::keep_or_generate(&id, existing.unwrap_or(&Entries::new()), clients, self.now)?;
+        match existing {
+            Some(_) => self.update(plan, id, entries.clone())?,
+            None => self.create(plan, id, entries.clone()),
+        }
+        Ok(entries)
     }
 
     fn plan_authority(&self, plan: &mut Plan) -> Result<Authority, CliError> {
@@ -222,6 +241,7 @@ impl Installation<'_> {
         authority: Option<&Authority>,
         client: &ClientSecret,
         redis_password: &str,
+        api_keys: &Entries,
     ) -> Result<(), CliError> {
         let id = client_id(client);
         if self.secret_ids().iter().filter(|other| **other == id).count() > 1 {
@@ -236,6 +256,12 @@ impl Installation<'_> {
         let userinfo = format!("://:{}@", percent_encode(redis_password));
         entries.insert("redis-url".to_owned(), self.args.redis_url.replacen("://", &userinfo, 1));
         entries.insert(REDIS_PASSWORD.to_owned(), redis_password.to_owned());
+        if let (Some(url), Some(key)) =
+            (&self.args.http_url, api_keys.get(&api_keys::entry_name(&client.client)))
+        {
+            entries.insert("http-url".to_owned(), url.clone());
+            entries.insert("api-key".to_owned(), key.clone());
+        }
         self.update(plan, id, entries)
     }
 
@@ -311,7 +337,7 @@ impl Installation<'_> {
     }
 
     fn ensure_no_data(&self, missing: &SecretId) -> Result<(), CliError> {
-        if self.volumes.is_empty() {
+        if !self.volumes.iter().any(|claim| claim.may_have_data) {
             return Ok(());
         }
         Err(CliError::Other(format!(

@@ -11,7 +11,8 @@ use rustls::pki_types::UnixTime;
 use sojourn_files::pem;
 use time::{Duration, OffsetDateTime};
 
-use super::plan::{Installation, VolumeOwner};
+use super::claims::Claim;
+use super::plan::Installation;
 use super::secret::{Entries, Secret, SecretId};
 use crate::args::{Cli, Command, KubernetesCommand};
 
@@ -54,7 +55,11 @@ impl Kubernetes {
         else {
             panic!("{line}")
         };
-        let volume = |region: &str| VolumeOwner { cluster_id: "prod".to_owned(), region: region.to_owned() };
+        let volume = |region: &str| Claim {
+            cluster_id: "prod".to_owned(),
+            region: region.to_owned(),
+            may_have_data: true,
+        };
         let mut installation = Installation {
             args: &args,
             namespace,
@@ -223,4 +228,25 @@ fn client_secret_has_an_escaped_url_and_overwrites_no_other_secret() {
     assert_eq!(kubernetes.entry("shop/login", "redis-url"), "rediss://:p%40ss%2Fw%C3%B6rd%3A%2012@s:6379");
     assert_fails(kubernetes.run("us", "--region us --client shop=shop/login"), "did not create it");
     assert_fails(kubernetes.run("eu", "--region eu --client shop=eu/s-keys"), "more than one use");
+}
+
+#[test]
+fn api_key_is_kept_until_its_entry_or_its_client_is_removed() {
+    let mut kubernetes = Kubernetes::with_first_region();
+    let flags = format!("{EU} --http-url https://s:7301");
+    assert_eq!(kubernetes.run("eu", &flags).unwrap(), ["s-api-keys", "login"]);
+    kubernetes.day = 1;
+    assert_eq!(kubernetes.run("eu", &flags).unwrap(), [""; 0]);
+    let default_key = kubernetes.entry("eu/s-api-keys", "default.key");
+    let old_key = kubernetes.entry("shop/login", "api-key");
+    assert!(!kubernetes.entry("eu/s-api-keys", "api-keys.toml").contains(&old_key));
+
+    kubernetes.secrets.get_mut(&id("eu/s-api-keys")).unwrap().entries.remove("shop.key");
+    kubernetes.run("eu", &flags).unwrap();
+    assert_ne!(kubernetes.entry("shop/login", "api-key"), old_key);
+    assert_eq!(kubernetes.entry("eu/s-api-keys", "api-keys.toml").matches("shop").count(), 1);
+
+    kubernetes.run("eu", "--region eu --http-url https://s:7301").unwrap();
+    assert!(!kubernetes.entry("eu/s-api-keys", "api-keys.toml").contains("shop"));
+    assert_eq!(kubernetes.entry("eu/s-api-keys", "default.key"), default_key);
 }

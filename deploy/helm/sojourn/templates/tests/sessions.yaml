@@ -1,3 +1,5 @@
+{{- /* `kubectl apply` would run the test before the nodes, and could not update its pod later. */}}
+{{- if not (include "sojourn.isRendered" .) }}
 {{- $name := include "sojourn.name" . -}}
 apiVersion: v1
 kind: Pod
@@ -23,6 +25,17 @@ spec:
       volumeMounts:
         - {name: client, mountPath: /run/client, readOnly: true}
         - {name: passwords, mountPath: /run/passwords, readOnly: true}
+    {{- /* The chart knows neither the names nor the CA of a certificate that the user provides. */}}
+    {{- $hasOwnCertificate := include "sojourn.settings" . | fromJson | dig "http" "cert_file" "" }}
+    {{- if and (include "sojourn.httpEnabled" .) (include "sojourn.httpPort" .) (not $hasOwnCertificate) }}
+    - name: http
+      {{- include "sojourn.containerDefaults" . | nindent 6 }}
+      resources: {{ toJson .Values.jobResources }}
+      command: [/usr/bin/sojourn, kubernetes, check-http, {{ include "sojourn.httpAddress" . | quote }}]
+      args: [--ca-file=/run/client/ca.crt]
+      volumeMounts:
+        - {name: client, mountPath: /run/client, readOnly: true}
+    {{- end }}
   containers:
     # Creates, updates and revokes sessions in every region, and checks that all regions have the result.
     - name: sessions
@@ -38,3 +51,4 @@ spec:
       secret: {secretName: {{ $name }}-operator}
     - name: passwords
       secret: {secretName: {{ include "sojourn.passwordsSecret" . | quote }}}
+{{- end }}
