@@ -75,8 +75,7 @@ async fn restoring_backups_in_any_order_never_resurrects_session() {
     for order in [vec![&first, &second], vec![&second, &first], vec![&backups.path("all")]] {
         let new = Cluster::start_in(data_dir_with_same_key(&old), "eu", 1);
         let client = new.client("eu").await;
-        // This login conflicts with the principal's record in the backup, so the tombstones must carry its
-        // global logout.
+        // The new cluster already has a record of this principal.
         log_in(&client, "shop", "everywhere").await;
         for path in order {
             assert_eq!(backups.run_with_key_json(&new, &["restore", path])["refused"], 0);

@@ -450,6 +450,7 @@ fn build_set_changes<const N: usize>(changes: [(&str, Vec<Bytes>, Vec<Bytes>); N
     Changes { change_sets: change_sets.collect(), ..Changes::default() }
 }
 
+mod imported;
 #[cfg(test)]
 mod tests;
 mod upkeep;

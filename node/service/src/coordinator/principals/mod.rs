@@ -2,6 +2,7 @@
 
 mod cache;
 mod history;
+mod import;
 mod late_logins;
 mod list;
 mod login;

@@ -4,7 +4,7 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::{Changes, Command, Create, Update};
 use sojourn_model::directory::Principal;
 use sojourn_model::directory::period::PRINCIPAL_RECORD_TIME_BUCKET_MS;
-use sojourn_model::session::{Key, SessionIdSecretHash, SessionLimits};
+use sojourn_model::session::{Key, Session, SessionIdSecretHash, SessionLimits};
 use sojourn_model::step::WriteFormat;
 use sojourn_storage::engine::CommittedWrite;
 
@@ -22,6 +22,15 @@ pub(super) fn logout_limits() -> SessionLimits {
 }
 
 impl RequestCoordinator {
+    /// Returns a record's full state, from which a write can be computed.
+    pub(in crate::coordinator) async fn load_global_record(
+        &self,
+        key: Key,
+    ) -> Result<Option<Session>, Failure> {
+        let record = self.principals_and_policies.load_record(key).await?;
+        Ok(record.map(|record| Session::decode(&record.state, &self.decode_limits)).transpose()?)
+    }
+
     /// Writes to one period's record, which is given by its key and its expiry time.
     pub(in crate::coordinator) async fn upsert_expiring_record(
         &self,

@@ -2,7 +2,7 @@
 
 use sojourn_base::status::{Failure, REVOKE_REASON_METADATA_KEY, REVOKE_REASON_NAMESPACE_LOGOUT, Reason};
 use sojourn_model::command::Command;
-use sojourn_model::session::{Key, LiveSessionBody, Session, SessionIdSecretHash, SessionLimits};
+use sojourn_model::session::{Key, LiveSessionBody, Session, SessionIdSecretHash};
 use sojourn_model::step::WriteFormat;
 use sojourn_proto::export::v1 as pb;
 
@@ -92,11 +92,6 @@ impl SessionRequestService {
                 self.coordinator.require_format_10("importing a sorted set or a large set")?;
             }
         }
-        // A user's record may have been full when it was exported, and renaming its origins makes it larger.
-        if u32::from(target.partition.0) == self.coordinator.partition_count {
-            options.session_limits =
-                Some(SessionLimits::for_policies_and_principals().without_size_limits().into());
-        }
         // Older nodes would merge such a record incorrectly.
         if session.body().is_some_and(LiveSessionBody::needs_format_8)
             && self.coordinator.engine.format_switch().select() == WriteFormat::V7
@@ -105,8 +100,14 @@ impl SessionRequestService {
                 "these records require data format 8; upgrade all nodes and make sure that they are running";
             return Err(Failure::new(Reason::NotYet, message));
         }
-        let command = Command::Merge(Box::new(session));
-        match self.coordinator.write_without_validity_check(target, command, options, deadline).await {
+        let result = if u32::from(target.partition.0) == self.coordinator.partition_count {
+            let is_foreign = instance_ids.exporting_cluster != instance_ids.importing_cluster;
+            self.coordinator.import_global_record(key, session, is_foreign, deadline).await
+        } else {
+            let command = Command::Merge(Box::new(session));
+            self.coordinator.write_without_validity_check(target, command, options, deadline).await
+        };
+        match result {
             Ok(_) if record.is_tombstone => response.tombstones += 1,
             Ok(committed) => self.add_record_to_import_counts(key, committed.dot.is_some(), response).await?,
             Err(failure) => match failure.reason() {

@@ -21,9 +21,9 @@ pub(super) fn build_tombstone(session: Session, denial: &DenialReason, now_ms: u
                 .filter(|session| session.complete && session.may_end_stale_copy_when_merged());
         }
     };
-    // The principal or policy record that ended the session may conflict with one in the importing cluster,
-    // so put a revocation in the session's own record. Keep the generation, so that a later generation of the
-    // key wins. The import replaces the origin and the sequence number.
+    // The export may have read the principal or policy record before the logout, so put a revocation in the
+    // session's own record. Keep the generation, so that a later generation of the key wins. The import
+    // replaces the origin and the sequence number.
     let stamp =
         Stamp { hlc: timestamp_from_wall_ms(now_ms).max(session.birth.created.hlc), ..session.birth.created };
     Some(Session {

@@ -1,0 +1,51 @@
+//! Orders another cluster's global logouts against this cluster's logins.
+//!
+//! A logout ends every login that has not seen it. A user who logs in to a rebuilt cluster cannot have seen the
+//! logouts in its backup, however old they are, so the restore would end that session.
+
+use super::{
+    LOGOUT_EXEMPTIONS_SET_NAME, PRINCIPAL_NAME_ATTRIBUTE, Principal, USER_SESSIONS_SET_NAME,
+    build_set_changes, encode_key_with_suffix, find_set_members_by_name, logout_ids,
+};
+use crate::command::Changes;
+use crate::directory::SessionListEntry;
+use crate::session::Session;
+
+#[doc(hidden)]
+impl Principal {
+    /// Unstable. Returns the changes that exempt this cluster's later logins from the logouts in `imported`, or
+    /// `None` if there are none to exempt. `self` is this cluster's copy of that record, and `lists` are its session
+    /// lists. A login within `clock_skew_ms` of the last logout is concurrent, and loses.
+    #[must_use]
+    pub fn exempt_later_logins(
+        &self,
+        imported: &Session,
+        lists: &[Session],
+        clock_skew_ms: u64,
+    ) -> Option<Changes> {
+        let imported = imported.body()?;
+        // Every logout also writes the principal's name.
+        let writes = imported.attributes.get(PRINCIPAL_NAME_ATTRIBUTE)?.writes();
+        let last_logout_ms = writes.iter().map(|write| write.timestamp().wall_ms()).max()?;
+        let exemptions: Vec<_> = lists
+            .iter()
+            .flat_map(local_logins)
+            .filter(|login| login.login_ms > last_logout_ms.saturating_add(clock_skew_ms))
+            .flat_map(|login| logout_ids(imported).map(move |logout| (login.key, logout.clone())))
+            .filter(|exemption| !self.logout_exemptions.contains(exemption))
+            .map(|(key, logout)| encode_key_with_suffix(&key, &logout))
+            .collect();
+        (!exemptions.is_empty())
+            .then(|| build_set_changes([(LOGOUT_EXEMPTIONS_SET_NAME, exemptions, Vec::new())]))
+    }
+}
+
+/// Omits restored logins. If one of those has not seen a logout of its own cluster, that logout has ended it.
+fn local_logins(list: &Session) -> impl Iterator<Item = SessionListEntry> {
+    let members = list.body().and_then(|body| find_set_members_by_name(body, USER_SESSIONS_SET_NAME));
+    members.into_iter().flatten().filter_map(|(member, presence)| {
+        let (_, additions) = presence.all_and_unremoved_add_vectors();
+        let is_local = additions.dots.keys().any(|origin| !origin.is_from_another_cluster());
+        SessionListEntry::decode(member).filter(|_| is_local)
+    })
+}

@@ -1,0 +1,72 @@
+//! Imports the records of the global partition: session lists, logouts, provider indexes and policies.
+
+use sojourn_base::status::{Failure, Reason};
+use sojourn_model::command::Command;
+use sojourn_model::directory::Principal;
+use sojourn_model::directory::decision::Decision;
+use sojourn_model::session::{Key, Session, SessionLimits};
+use sojourn_storage::engine::CommittedWrite;
+
+use super::PrincipalName;
+use crate::coordinator::{Deadline, RequestCoordinator, ResolvedWriteOptions};
+
+/// A record may have been full when it was exported, and both renaming its origins and merging make it larger.
+fn unlimited() -> ResolvedWriteOptions {
+    let limits = SessionLimits::for_policies_and_principals().without_size_limits();
+    ResolvedWriteOptions { session_limits: Some(limits.into()), ..ResolvedWriteOptions::default() }
+}
+
+impl RequestCoordinator {
+    pub(crate) async fn import_global_record(
+        &self,
+        key: Key,
+        mut imported: Session,
+        is_from_another_cluster: bool,
+        deadline: Deadline,
+    ) -> Result<CommittedWrite, Failure> {
+        if is_from_another_cluster {
+            self.exempt_later_logins(key, &imported, deadline).await?;
+        }
+        let target = self.session_target_from_key(key);
+        let merge = |record| {
+            self.write_without_validity_check(target, Command::Merge(Box::new(record)), unlimited(), deadline)
+        };
+        match merge(imported.clone()).await {
+            Err(failure) if failure.reason() == Reason::SessionExists => {
+                // Sessions that two clusters created under one key are unrelated, so the engine keeps them apart. These
+                // records describe the same user or namespace, and merge as if two regions had created them.
+                imported.birth.created = self.load_global_record(key).await?.ok_or(failure)?.birth.created;
+                merge(imported).await
+            }
+            result => result,
+        }
+    }
+
+    /// Keeps the global logouts in `imported` from ending the sessions that their user has started here since.
+    async fn exempt_later_logins(
+        &self,
+        key: Key,
+        imported: &Session,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let Some(Decision::Principal(principal)) = Decision::from_record(imported) else { return Ok(()) };
+        let namespace = &*imported.birth.namespace;
+        let locator = self.list_of(PrincipalName { namespace, principal: &principal });
+        let now_ms = self.engine.trusted_wall_ms()?;
+        if imported.birth.absolute_deadline_ms <= now_ms {
+            return Ok(());
+        }
+        let mut lists = Vec::new();
+        for list_key in locator.record_keys(now_ms) {
+            lists.extend(self.load_global_record(list_key).await?);
+        }
+        let known = Principal::from_records(self.load_global_record(key).await?.as_ref());
+        if let Some(changes) =
+            known.exempt_later_logins(imported, &lists, self.engine.config().clock_offset_max_ms)
+        {
+            let record = (key, imported.birth.absolute_deadline_ms);
+            self.upsert_expiring_record(namespace, record, changes, unlimited(), deadline).await?;
+        }
+        Ok(())
+    }
+}
