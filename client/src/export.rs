@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sojourn_proto::export::v1 as pb;
+use sojourn_proto::export::v1::backup_service_client::BackupServiceClient;
 use sojourn_proto::export::v1::export_service_client::ExportServiceClient;
 use tonic::{Response, Status, Streaming};
 
@@ -101,6 +102,26 @@ impl Client {
     /// Fails like [`Self::namespaces`].
     pub async fn namespaces_with_tombstones(&self) -> Result<BTreeMap<String, u64>, Error> {
         self.list_namespaces(true).await
+    }
+
+    /// Asks the node at `address` what a backup that starts now will cover.
+    ///
+    /// # Errors
+    /// Fails if the node is unreachable, or runs a release without this feature.
+    pub async fn backup_info(&self, address: &str) -> Result<pb::GetBackupInfoResponse, Error> {
+        let mut node = BackupServiceClient::new(self.inner.channel_for_address(address));
+        self.await_with_request_timeout(node.get_backup_info(pb::GetBackupInfoRequest {})).await
+    }
+
+    /// Reports a completed backup to the node at `address`, so that the cluster's metrics show its time. `namespace`
+    /// is `"*"` for a full backup, and otherwise one of the backup's namespaces.
+    ///
+    /// # Errors
+    /// Fails like [`Self::backup_info`], or if the client lacks the `export` role on `namespace`.
+    pub async fn report_backup(&self, address: &str, namespace: &str, began_at_ms: u64) -> Result<(), Error> {
+        let mut node = BackupServiceClient::new(self.inner.channel_for_address(address));
+        let request = pb::ReportBackupRequest { namespace: namespace.to_owned(), began_at_ms };
+        self.await_with_request_timeout(node.report_backup(request)).await.map(drop)
     }
 
     async fn list_namespaces(&self, includes_tombstones: bool) -> Result<BTreeMap<String, u64>, Error> {

@@ -17,7 +17,11 @@ PORT = 9090
 # Seconds between two scrapes.
 PACE_S = 1
 # A minute of the rules is a second here, and a day 40 s. Thresholds stay as they are.
-HURRIED = [(r"\b15s$", f"{PACE_S}s"), (r"(for: |\[)(\d+)m", r"\g<1>\g<2>s"), (r"offset 1d", "offset 40s")]
+HURRIED = [
+    (r"\b15s$", f"{PACE_S}s"),
+    (r"(for: |\[)(\d+)m", r"\g<1>\g<2>s"),
+    (r"offset (1d|26h)", "offset 40s"),
+]
 
 
 class Alert(NamedTuple):

@@ -35,6 +35,28 @@ tests:
       - expr: count by (instance) (ALERTS{alertname="SojournDiskFills", alertstate="firing"})
         eval_time: 15m
         exp_samples: [{labels: '{instance="eu-1"}', value: 1}, {labels: '{instance="eu-2"}', value: 1}]
+  - interval: 4m
+    input_series:
+      # Only a partial backup succeeds until hour 28. The full backup at that time is the last, and eu-2 misses it.
+      - {series: 'sojourn_last_backup_timestamp_seconds{instance="eu-1", scope="full"}', values: '0x419 100800x420'}
+      - {series: 'sojourn_last_backup_timestamp_seconds{instance="eu-2", scope="full"}', values: '0x840'}
+      - {series: 'sojourn_last_backup_timestamp_seconds{instance="eu-1", scope="partial"}', values: '0+240x840'}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="SojournBackupTooOld", alertstate="firing"})
+        eval_time: 25h
+        exp_samples: []
+      - expr: count(ALERTS{alertname="SojournBackupTooOld", alertstate="firing"})
+        eval_time: 27h
+        exp_samples: [{labels: '{}', value: 1}]
+      - expr: count(ALERTS{alertname="SojournBackupTooOld", alertstate="firing"})
+        eval_time: 29h
+        exp_samples: []
+      - expr: count(ALERTS{alertname="SojournBackupTooOld", alertstate="firing"})
+        eval_time: 53h
+        exp_samples: []
+      - expr: count(ALERTS{alertname="SojournBackupTooOld", alertstate="firing"})
+        eval_time: 55h
+        exp_samples: [{labels: '{}', value: 1}]
   - interval: 5m
     input_series:
       # The replicas converge briefly, and then differ for an hour.

@@ -133,6 +133,18 @@ groups:
           summary: Node {{ $labels.instance }} may be losing logouts from OIDC provider {{ $labels.provider }}
           remedy: Run `sojourn doctor`, and search the node's log for the provider's name.
           runbook_url: docs/operate/alerts.md#sojournoidclogoutsfail
+      - alert: SojournBackupTooOld
+        # Suits daily backups. The metric is 0 until the first one, for which a new cluster also gets 26 hours.
+        expr: >-
+          time() - (max(sojourn_last_backup_timestamp_seconds{scope="full"}) > 0) > 26 * 3600
+          or max(sojourn_last_backup_timestamp_seconds{scope="full"}) == 0
+          and count(sojourn_last_backup_timestamp_seconds offset 26h)
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: The cluster has no full backup from the last 26 hours
+          remedy: Read the output of the scheduled `sojourn backup`, fix the cause, and run it again.
+          runbook_url: docs/operate/alerts.md#sojournbackuptooold
       - alert: SojournSessionsExpireFast
         # Compares the current rate of idle timeouts with the rate at the same time yesterday.
         expr: >-

@@ -66,6 +66,7 @@ with_role! {
     "/sojourn.token.v1.TokenService/Introspect": token::v1::IntrospectRequest;
     "/sojourn.export.v1.ExportService/Export": export::v1::ExportRequest;
     "/sojourn.export.v1.ExportService/Import": export::v1::ImportRequest;
+    "/sojourn.export.v1.BackupService/ReportBackup": export::v1::ReportBackupRequest;
 }
 
 /// Implements `RequiresGrant` for request types that have no namespace field. These requests require no
@@ -83,6 +84,7 @@ macro_rules! without_role {
 
 without_role! {
     "/sojourn.export.v1.ExportService/ListNamespaces": export::v1::ListNamespacesRequest;
+    "/sojourn.export.v1.BackupService/GetBackupInfo": export::v1::GetBackupInfoRequest;
     "/sojourn.directory.v1.DirectoryService/Receipt": directory::v1::ReceiptRequest;
     "/sojourn.directory.v1.DirectoryService/ListPolicies": directory::v1::ListPoliciesRequest;
     "/sojourn.token.v1.TokenService/GetKeys": token::v1::GetKeysRequest;

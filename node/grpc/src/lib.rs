@@ -7,6 +7,7 @@
 
 mod access;
 mod access_service;
+mod backup_service;
 mod caller;
 mod cluster_service;
 mod compat;

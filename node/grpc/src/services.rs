@@ -16,6 +16,7 @@ use sojourn_proto::cluster::v1::DiskKey;
 use sojourn_proto::cluster::v1::cluster_service_server::ClusterServiceServer;
 use sojourn_proto::cluster::v1::region_service_server::RegionServiceServer;
 use sojourn_proto::directory::v1::directory_service_server::DirectoryServiceServer;
+use sojourn_proto::export::v1::backup_service_server::BackupServiceServer;
 use sojourn_proto::export::v1::export_service_server::ExportServiceServer;
 use sojourn_proto::feed::v1::explain_service_server::ExplainServiceServer;
 use sojourn_proto::feed::v1::feed_service_server::FeedServiceServer;
@@ -36,6 +37,7 @@ use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 
 use super::access_service::AccessServiceImpl;
+use super::backup_service::BackupServiceImpl;
 use super::caller::mark_as_internal;
 use super::cluster_service::{ClusterServiceImpl, DiskAndIdKeyInfo};
 use super::directory::DirectoryServiceImpl;
@@ -314,6 +316,12 @@ impl GrpcApi {
         let explanations = ExplainServiceServer::new(ExplainServiceImpl::new(self.handler.clone()))
             .max_decoding_message_size(bytes_max)
             .max_encoding_message_size(bytes_max);
+        let backups = BackupServiceServer::new(BackupServiceImpl {
+            handler: self.handler.clone(),
+            exports: self.exports.clone(),
+        })
+        .max_decoding_message_size(bytes_max)
+        .max_encoding_message_size(bytes_max);
         let exports = ExportServiceServer::new(ExportServiceImpl {
             handler: self.handler.clone(),
             exports: self.exports.clone(),
@@ -333,6 +341,7 @@ impl GrpcApi {
             .add_service(feeds)
             .add_service(explanations)
             .add_service(exports)
+            .add_service(backups)
             .add_service(health);
         health::add_reflection(routes, &[])
     }

@@ -1,5 +1,6 @@
 //! The node's Prometheus metrics. A test checks them against the list in `docs/reference/metrics.md`.
 
+mod backup;
 mod in_sync;
 mod oidc;
 mod page;
@@ -40,6 +41,7 @@ impl Metrics {
         let stats = self.handler.coordinator.engine.stats();
         self.add_session_metrics(&mut page, &stats).await;
         self.add_storage_metrics(&mut page, &stats).await;
+        self.add_backup_metrics(&mut page).await;
         self.add_replication_metrics(&mut page, &membership);
         self.add_in_sync_metrics(&mut page, &membership);
         self.add_settings_metrics(&mut page, &membership);

@@ -111,6 +111,8 @@ const GRPC_METHODS: &[(&str, Option<Role>, RequestPriority)] = &[
     ("/sojourn.export.v1.ExportService/Export", Some(Role::Export), Normal),
     ("/sojourn.export.v1.ExportService/Import", Some(Role::Admin), Normal),
     ("/sojourn.export.v1.ExportService/ListNamespaces", None, Normal),
+    ("/sojourn.export.v1.BackupService/GetBackupInfo", None, Normal),
+    ("/sojourn.export.v1.BackupService/ReportBackup", Some(Role::Export), Normal),
     // Client libraries use these two methods to discover the nodes.
     ("/sojourn.cluster.v1.ClusterService/GetLayout", None, Normal),
     ("/sojourn.cluster.v1.ClusterService/WatchLayout", None, Normal),

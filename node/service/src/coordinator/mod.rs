@@ -22,6 +22,7 @@ mod format;
 mod forwarding;
 mod inspect;
 mod keys;
+mod last_backup;
 mod live_session;
 mod login_requirements;
 mod lookup;

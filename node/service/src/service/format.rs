@@ -52,7 +52,7 @@ impl super::SessionRequestService {
     #[doc(hidden)]
     #[must_use]
     pub fn is_internal_record(&self, key: Key) -> bool {
-        self.internal_record_keys.contains(&key)
+        self.internal_record_keys.contains(&key) || key == self.coordinator.last_backup_key()
     }
 }
 

@@ -44,6 +44,7 @@ pub(in crate::coordinator) struct PrincipalAndPolicyReader {
     provider_logouts_cache: DecodedRecordCache<Vec<ProviderLogout>>,
     policy_cache: DecodedRecordCache<(Arc<NamespacePolicy>, PolicyHistory)>,
     provider_index_secret: [u8; 32],
+    pub(in crate::coordinator) last_backup_key: Key,
     local_region: String,
     /// The session limits that apply unless a namespace's policy overrides them.
     default_session_limits: SessionLimits,
@@ -110,6 +111,11 @@ impl PrincipalAndPolicyReader {
             default_session_limits,
             provider_logouts_cache: DecodedRecordCache::default(),
             provider_index_secret: ProviderIndex::derive_list_secret(&secret_for_deriving_record_keys),
+            last_backup_key: Key::derive_for_cluster_wide_record(
+                &secret_for_deriving_record_keys,
+                "last_backup",
+                &[],
+            ),
             local_region,
             effective_policies,
         }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
 use sojourn_base::status::{Failure, Reason};
+use sojourn_model::directory::last_backup::BackupCoverage;
 use sojourn_proto::export::v1 as pb;
 use tokio::sync::Semaphore;
 
@@ -19,11 +20,14 @@ use self::tag::RecordAuthenticator;
 use super::permit::end_stream_when_grant_removed;
 use super::{RequestPermit, SessionRequestService};
 use crate::access::Role;
-use crate::coordinator::Deadline;
+use crate::coordinator::{Deadline, check_namespace};
 
 /// The maximum number of concurrent exports and imports on a node. The limit is low because they are rare and
 /// each one buffers records in memory.
 const CONCURRENT_EXPORTS_AND_IMPORTS_MAX: usize = 8;
+
+/// Only a grant for all namespaces matches this name.
+const ALL_NAMESPACES: &str = "*";
 
 /// Unstable. Exports and imports records, and limits how many of those requests run concurrently.
 #[doc(hidden)]
@@ -96,6 +100,37 @@ impl RecordExportService {
         self.service
             .run_with_admission_and_audit(permit, timeout, |deadline| self.run_import(request, deadline))
             .await
+    }
+
+    /// Identifies the cluster, and reports whether this client's backups have all namespaces.
+    ///
+    /// # Errors
+    /// This node has not joined the cluster yet.
+    pub fn backup_scope(&self, permit: &RequestPermit<'_>) -> Result<pb::GetBackupInfoResponse, Failure> {
+        Ok(pb::GetBackupInfoResponse {
+            lineage: Bytes::copy_from_slice(&self.local_cluster_instance_id()?),
+            can_export_all_namespaces: permit.caller().has_role(Role::Export, ALL_NAMESPACES),
+            ..Default::default()
+        })
+    }
+
+    /// Records a completed backup. It is a full backup if the permit is for all namespaces.
+    ///
+    /// # Errors
+    /// The client lacks the `export` role, the namespace is invalid, or the write failed.
+    pub async fn report_backup(
+        &self,
+        permit: &RequestPermit<'_>,
+        began_at_ms: u64,
+        timeout: Option<Duration>,
+    ) -> Result<(), Failure> {
+        permit.require_role(Role::Export)?;
+        let coverage = match permit.namespace() {
+            ALL_NAMESPACES => BackupCoverage::Full,
+            namespace => check_namespace(namespace).map(|()| BackupCoverage::Partial)?,
+        };
+        let record = |deadline| self.service.coordinator.record_backup(coverage, began_at_ms, deadline);
+        self.service.run_with_admission_and_audit(permit, timeout, record).await
     }
 
     fn local_cluster_instance_id(&self) -> Result<[u8; 16], Failure> {
