@@ -1,24 +1,37 @@
 //! Arguments of `sojourn backup` and `sojourn restore`.
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
+use sojourn_files::quantity::parse_duration;
 
 use super::namespace::ExportImportArgs;
 
 /// The arguments of `sojourn backup`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Example:
+Examples:
   sojourn backup /var/backups/sojourn --key-file export.key
+  sojourn backup s3://backups/sojourn --key-file export.key --keep 7 --keep-for 30d
+
+S3 is configured by AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL.
 
 Each run adds a directory named after the time in UTC, with a manifest and one encrypted file
-per namespace. Older backups are not deleted. Generate the key file with `sojourn namespace
-key`. To restore a backup, you need this key file, the cluster key and any ID keys.")]
+per namespace. With both --keep and --keep-for, a backup is kept if either applies. Without
+them, all are kept. Generate the key file with `sojourn namespace key`. To restore a backup,
+you need this key file, the cluster key and any ID keys.")]
 pub(crate) struct BackupArgs {
-    /// Parent directory for backups; it is created if necessary.
+    /// Parent directory for backups, which is created if necessary, or `s3://BUCKET/PREFIX`.
     #[arg(value_name = "DIR")]
     pub(crate) dir: PathBuf,
+    /// After a successful backup, delete all but this cluster's newest N backups.
+    #[arg(long, value_name = "N")]
+    pub(crate) keep: Option<NonZeroUsize>,
+    /// After a successful backup, delete this cluster's backups that are older than this.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub(crate) keep_for: Option<Duration>,
     /// The encryption key file, the region to back up from, and the request timeout.
     #[command(flatten)]
     pub(crate) transfer_options: ExportImportArgs,
@@ -30,12 +43,13 @@ pub(crate) struct BackupArgs {
 Examples:
   sojourn restore /var/backups/sojourn --key-file export.key --verify
   sojourn restore /var/backups/sojourn/20261121T210305Z --key-file export.key
+  sojourn restore s3://backups/sojourn --key-file export.key
 
 A restore merges the backups into the cluster, so it keeps newer writes and is safe to repeat. A
 session stays revoked if the cluster or any of the backups records its revocation. In a new
 cluster, sessions that were logged out after the newest backup become valid again.")]
 pub(crate) struct RestoreArgs {
-    /// Backup directories, export files, or directories that contain them.
+    /// Backup directories, export files, or directories that contain them, as paths or `s3://` URLs.
     #[arg(value_name = "PATH", required = true)]
     pub(crate) paths: Vec<PathBuf>,
     /// Only check that the files are complete and intact, without contacting a cluster.

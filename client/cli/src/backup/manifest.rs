@@ -27,6 +27,27 @@ pub(super) struct BackupManifest {
     #[serde(rename = "logouts_until_ms")]
     pub(super) logouts_included_until_ms_by_region: BTreeMap<String, Option<u64>>,
     pub(super) files: Vec<ManifestEntry>,
+    /// `None` if an older release created the backup. It is stored in [`SignedManifest::scope`].
+    #[serde(skip)]
+    pub(super) scope: Option<BackupScope>,
+}
+
+/// What a backup covers. Retention compares only backups with the same scope.
+#[derive(Clone, PartialEq, Eq, Deserialize, Serialize)]
+pub(super) struct BackupScope {
+    /// Distinguishes the cluster from earlier and later ones with the same cluster ID and keys.
+    pub(super) lineage: String,
+    pub(super) has_all_namespaces: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ManifestError {
+    #[error("{0}")]
+    Malformed(#[from] serde_json::Error),
+    #[error("unsupported manifest version {0}; this release reads version {MANIFEST_FORMAT_VERSION}")]
+    UnsupportedVersion(u32),
+    #[error("the manifest was modified, or the backup was created with another key file")]
+    WrongMac,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -52,6 +73,11 @@ struct SignedManifest<M> {
     /// The message authentication code (MAC) of the manifest, in hexadecimal. It is computed over compact
     /// JSON, so line endings and indentation do not affect it.
     mac: String,
+    /// Older releases compute `mac` from the fields that they know, so the scope has a separate MAC.
+    scope: Option<BackupScope>,
+    /// Authenticates the manifest together with its scope.
+    #[serde(default)]
+    scope_mac: String,
 }
 
 impl BackupManifest {
@@ -61,7 +87,9 @@ impl BackupManifest {
             let signed = SignedManifest {
                 version: MANIFEST_FORMAT_VERSION,
                 manifest: self,
-                mac: self.compute_mac(key)?.to_string(),
+                mac: compute_mac(self, key)?.to_string(),
+                scope: self.scope.clone(),
+                scope_mac: compute_mac(&(self, &self.scope), key)?.to_string(),
             };
             let mut file = File::create_new(&path)?;
             file.write_all(&serde_json::to_vec_pretty(&signed)?)?;
@@ -70,38 +98,17 @@ impl BackupManifest {
         write().map_err(|error| CliError::from_file_error("cannot write", &path, error))
     }
 
-    /// Reads the manifest in `dir`, and verifies its MAC and the checksum of every file that it lists.
-    pub(super) fn read_and_verify(dir: &Path, key: &ExportEncryptionKey) -> Result<Self, CliError> {
-        let path = dir.join(MANIFEST_FILE_NAME);
-        let invalid_manifest =
-            |problem: String| CliError::Other(format!("cannot use {}: {problem}", path.display()));
-        let text = sojourn_files::text::read(&path)
-            .map_err(|error| CliError::from_file_error("cannot read", &path, error))?;
+    /// Parses and authenticates a manifest.
+    pub(super) fn parse(text: &str, key: &ExportEncryptionKey) -> Result<Self, ManifestError> {
         // Parse the body as untyped JSON first, so that a newer format is reported as an unsupported version.
-        let signed: SignedManifest<serde_json::Value> =
-            serde_json::from_str(&text).map_err(|error| invalid_manifest(error.to_string()))?;
+        let signed: SignedManifest<serde_json::Value> = serde_json::from_str(text)?;
         if signed.version != MANIFEST_FORMAT_VERSION {
-            return Err(invalid_manifest(format!(
-                "unsupported manifest version {}; this release reads version {MANIFEST_FORMAT_VERSION}",
-                signed.version
-            )));
+            return Err(ManifestError::UnsupportedVersion(signed.version));
         }
-        let manifest =
-            Self::deserialize(signed.manifest).map_err(|error| invalid_manifest(error.to_string()))?;
-        if blake3::Hash::from_hex(&signed.mac).ok()
-            != Some(manifest.compute_mac(key).map_err(|error| invalid_manifest(error.to_string()))?)
-        {
-            return Err(invalid_manifest(
-                "the manifest was modified, or the backup was created with another key file".into(),
-            ));
-        }
-        for file in &manifest.files {
-            if file_checksum(&dir.join(&file.name))? != file.blake3_checksum {
-                return Err(invalid_manifest(format!(
-                    "{} is corrupt or belongs to another backup",
-                    file.name
-                )));
-            }
+        let manifest = Self { scope: signed.scope, ..Self::deserialize(signed.manifest)? };
+        verify_mac(&manifest, &signed.mac, key)?;
+        if manifest.scope.is_some() {
+            verify_mac(&(&manifest, &manifest.scope), &signed.scope_mac, key)?;
         }
         Ok(manifest)
     }
@@ -113,10 +120,15 @@ impl BackupManifest {
             .values()
             .try_fold(self.began_at_ms, |until_ms, region| Some(until_ms.min((*region)?)))
     }
+}
 
-    fn compute_mac(&self, key: &ExportEncryptionKey) -> serde_json::Result<blake3::Hash> {
-        Ok(key.compute_manifest_mac(&serde_json::to_vec(self)?))
-    }
+fn compute_mac(value: &impl Serialize, key: &ExportEncryptionKey) -> serde_json::Result<blake3::Hash> {
+    Ok(key.compute_manifest_mac(&serde_json::to_vec(value)?))
+}
+
+fn verify_mac(value: &impl Serialize, mac: &str, key: &ExportEncryptionKey) -> Result<(), ManifestError> {
+    let is_valid = blake3::Hash::from_hex(mac).ok() == Some(compute_mac(value, key)?);
+    if is_valid { Ok(()) } else { Err(ManifestError::WrongMac) }
 }
 
 pub(super) fn file_checksum(path: &Path) -> Result<String, CliError> {

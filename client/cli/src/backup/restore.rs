@@ -1,15 +1,16 @@
 //! The `sojourn restore` command, which verifies backups and imports them into a cluster.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use serde_json::json;
 use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::{Output, Table};
-use sojourn_toolkit::progress::ProgressSpinner;
 
 use super::sources::{RestoreSource, find_restore_sources};
+use super::store::Location;
 use crate::args::RestoreArgs;
 use crate::export::{LOGOUTS_AFTER_EXPORT_WARNING, import_files, read_export_key, report_import_counts};
 use crate::time_format::{format_datetime, format_relative_time};
@@ -25,11 +26,9 @@ pub(crate) async fn restore_backups(
 ) -> Result<(), CliError> {
     let key = read_export_key(&args.transfer_options.key_file)?;
     let mut backups = Vec::new();
-    let progress = ProgressSpinner::new(output);
     for path in &args.paths {
-        backups.extend(find_restore_sources(path, &key, &progress)?);
+        backups.extend(find_restore_sources(Location::parse(path)?, &key, output).await?);
     }
-    drop(progress);
     backups.sort_by_key(|source| Reverse(source.export_started_at_ms));
     let summary = print_restore_sources(&backups, output);
     if args.verify {
@@ -40,7 +39,7 @@ pub(crate) async fn restore_backups(
     let client = args.transfer_options.region_and_timeout.connect(&resolve_target()?).await?;
     // Import all sources together, so that the logouts in a newer backup are applied before the sessions in
     // an older one.
-    let files: Vec<_> = backups.into_iter().flat_map(|source| source.files).collect();
+    let files: Vec<_> = backups.iter_mut().flat_map(|source| source.files.drain(..)).collect();
     let import_counts = import_files(&client, &files, &key, output).await?;
     output.print_json(&report_import_counts(summary, &import_counts, output));
     match import_counts.refused {
@@ -57,27 +56,34 @@ fn print_restore_sources(restore_sources: &[RestoreSource], output: &Output) -> 
     let now_ms = host::now_unix_ms();
     let mut table = Table::new(["BACKUP", "CREATED", "RECORDS", "TOMBSTONES"]);
     let mut backups = Vec::new();
-    for RestoreSource { path, export_started_at_ms, includes_all_logouts_until_ms, files } in restore_sources
+    for RestoreSource { location, export_started_at_ms, includes_all_logouts_until_ms, files, .. } in
+        restore_sources
     {
         let records: u64 = files.iter().map(|file| file.record_counts.non_tombstone_records).sum();
         let tombstones: u64 = files.iter().map(|file| file.record_counts.tombstones).sum();
         table.add_row([
-            path.display().to_string(),
+            location.to_string(),
             format_datetime(*export_started_at_ms),
             records.to_string(),
             tombstones.to_string(),
         ]);
         backups.push(json!({
-            "path": path, "began_at_ms": export_started_at_ms, "logouts_until_ms": includes_all_logouts_until_ms,
-            "records": records, "tombstones": tombstones,
+            "path": location.to_string(), "began_at_ms": export_started_at_ms,
+            "logouts_until_ms": includes_all_logouts_until_ms, "records": records, "tombstones": tombstones,
         }));
     }
     output.print_table(&table);
-    if let Some(newest) = restore_sources.first() {
+    // A rebuilt cluster may have added backups, which say nothing about the logouts of its predecessor.
+    let mut lineages = BTreeSet::new();
+    let newest_of_each_cluster = restore_sources.iter().filter(|source| {
+        source.files.first().is_some_and(|file| lineages.insert(file.header.lineage.clone()))
+    });
+    for (index, newest) in newest_of_each_cluster.enumerate() {
+        let cluster = if index == 0 { "" } else { " of an earlier cluster" };
         let until_ms = newest.includes_all_logouts_until_ms.unwrap_or(newest.export_started_at_ms);
         let bound = if newest.includes_all_logouts_until_ms.is_some() { "" } else { " or earlier" };
         output.print_note(format!(
-            "the newest backup includes logouts up to {}{bound}, {}",
+            "the newest backup{cluster} includes logouts up to {}{bound}, {}",
             format_datetime(until_ms),
             format_relative_time(until_ms, now_ms)
         ));

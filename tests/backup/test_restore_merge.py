@@ -1,0 +1,98 @@
+"""A restore into a new cluster that applications have already used."""
+
+import json
+import os
+import time
+from types import SimpleNamespace
+
+import pytest
+
+from tests.support.polling import wait_until
+from tests.support.provider import running_provider
+from tests.support.web import fetch
+
+REDIS_RULE = '[[redis.prefix]]\nstarts_with = "login:"\nafter_delete = "never"\nprincipal = "user"\n'
+CLOCK_SKEW_S = 0.5
+
+
+def oidc_logout(site, sid):
+    token = fetch(int(os.environ["PROVIDER_URL"].rsplit(":", 1)[1]), f"/logout-token/{sid}").body
+    form = [("Content-Type", "application/x-www-form-urlencoded")]
+    assert fetch(site.nodes[0].api_port, "/oidc/sso/backchannel-logout", form, b"logout_token=" + token).status == 200
+
+
+def global_logout(site, user):
+    site.cli("principal", "logout", user, "--namespace", "shop")
+
+
+def log_everyone_in(site, device):
+    with site.nodes[0].connect() as redis:
+        redis("SET", f"login:{device}", json.dumps({"user": "ada"}), "EX", 3_600)
+    return {
+        "listed": site.log_in("ada", device),
+        "limited": site.log_in("ada", device, "limited"),
+        "indexed": site.log_in("indexed", device, oidc_sid="indexed"),
+        "global": site.log_in("global", device),
+        "namespace": site.log_in("ada", device, "cleared"),
+        "oidc": site.log_in("oidc", device, oidc_sid="ended"),
+        "local": site.log_in("local", device),
+    }
+
+
+@pytest.fixture(scope="module")
+def restored(sites, directory):
+    backups = directory / "backups"
+    with running_provider(directory) as provider:
+        config = REDIS_RULE + provider
+        with sites.start(config) as site:
+            site.cli("policy", "set", "limited", "--sessions-max", "1")
+            old = log_everyone_in(site, "old")
+            site.backup(backups)
+        # Like a partitioned region, this cluster lacks the sessions. Its backup has logouts, but no tombstones.
+        with sites.start(config) as site:
+            global_logout(site, "global")
+            site.cli("namespace", "logout", "cleared")
+            oidc_logout(site, "ended")
+            site.backup(backups)
+        unambiguous = time.time() + CLOCK_SKEW_S
+        site = sites.start(config)
+        wait_until("logins are not concurrent with the logouts", lambda: time.time() > unambiguous)
+        for namespace in ("shop", "cleared"):
+            site.cli("policy", "set", namespace, "--idle", "1h")
+        global_logout(site, "local")
+        new = log_everyone_in(site, "new")
+        yield SimpleNamespace(site=site, old=old, new=new, backups=backups, counts=site.restore(backups))
+
+
+def test_no_record_conflicts_and_a_second_restore_changes_nothing(restored):
+    assert restored.counts["conflicting"] == 0
+    assert restored.site.restore(restored.backups)["merged"] == 0
+
+
+def test_lists_have_restored_and_new_sessions(restored):
+    assert restored.site.devices("ada") == ["new", "old"]
+    assert len(restored.site.devices("ada", "redis")) == 2
+
+
+@pytest.mark.parametrize(
+    ("cause", "namespace"),
+    [("global", "shop"), ("namespace", "cleared"), ("oidc", "shop"), ("local", "shop"), ("limited", "limited")],
+)
+def test_logout_or_limit_ends_only_the_earlier_session(restored, cause, namespace):
+    assert not restored.site.is_live(restored.old[cause], namespace)
+    assert restored.site.is_live(restored.new[cause], namespace)
+
+
+def test_oidc_logout_ends_restored_and_new_sessions(restored):
+    oidc_logout(restored.site, "indexed")
+    assert not restored.site.is_live(restored.old["indexed"])
+    assert not restored.site.is_live(restored.new["indexed"])
+
+
+def test_later_login_survives_another_rebuild_but_not_another_logout(sites, restored):
+    restored.site.backup(restored.backups)
+    with sites.start() as site:
+        site.restore(restored.backups)
+        assert site.devices("global") == ["new"]
+        global_logout(site, "global")
+        assert not site.is_live(restored.new["global"])
