@@ -2,12 +2,12 @@
 
 use sojourn_proto::access::v1 as pb;
 use sojourn_proto::access::v1::access_service_client::AccessServiceClient;
-use tonic::transport::Channel;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::transport::Channel;
 
 /// Makes the response of a node without this service retryable, because another node may be upgraded.
 fn skip_older_node(status: Status) -> Status {
