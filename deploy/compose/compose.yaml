@@ -1,5 +1,6 @@
 # Runs a nine-node, three-region cluster on one machine, with HAProxy, Prometheus and Grafana:
 # docker compose --file deploy/compose/compose.yaml up
+# To serve the HTTP port too, add --file deploy/compose/http.yaml.
 # See docs/deploy/docker.md for how to use it and how to simulate a network partition.
 name: sojourn
 
