@@ -16,7 +16,7 @@ def pytest_addoption(parser):
     add = parser.getgroup("sojourn").addoption
     debug_build = Path(__file__).resolve().parents[1] / "target/debug"
     add("--binaries", type=Path, default=debug_build, metavar="DIR", help="the directory of sojourn and sojournd")
-    add("--old-binaries", type=Path, metavar="DIR", help="upgrade, storage: the binaries of the previous release")
+    add("--old-binaries", type=Path, metavar="DIR", help="the binaries of the release to upgrade from")
     add("--old-package", type=Path, metavar="FILE", help="systemd: the Debian package to upgrade from")
     add("--screenshots", type=Path, metavar="DIR", help="console: save screenshots in this directory")
     add("--seed", type=int, default=0, help="redis_contract: the first seed of the differential test")

@@ -2,13 +2,17 @@
 
 import os
 import tempfile
+import threading
 from pathlib import Path
 
 import pytest
 
+from tests.engines.http_port import SandboxProvider
 from tests.support import ROOT, tools
 from tests.support.processes import run, run_combined
 from tests.support.sandbox import SANDBOX_SCRIPT, Sandbox
+
+PREVIOUS_RELEASE = "08c6f67b"
 
 
 @pytest.fixture(scope="module")
@@ -26,6 +30,26 @@ def sandbox(binaries):
             yield Sandbox(home)
         finally:
             run(SANDBOX_SCRIPT, "down", home)
+
+
+@pytest.fixture(scope="module")
+def provider(sandbox, tmp_path_factory):
+    with SandboxProvider(sandbox, tmp_path_factory.mktemp("provider")) as provider:
+        threading.Thread(target=provider.serve_forever, daemon=True).start()
+        yield provider
+        provider.shutdown()
+
+
+@pytest.fixture(scope="module")
+def previous_checkout(pytestconfig, tmp_path_factory):
+    """The source of the previous release, with its binaries in `bin`."""
+    if not pytestconfig.option.old_binaries:
+        pytest.skip("the upgrade needs --old-binaries")
+    checkout = tmp_path_factory.mktemp("previous")
+    run("git", "archive", "--output", checkout / "source.tar", PREVIOUS_RELEASE, cwd=ROOT)
+    run("tar", "xf", "source.tar", cwd=checkout)
+    (checkout / "bin").symlink_to(pytestconfig.option.old_binaries.resolve())
+    return checkout
 
 
 @pytest.fixture(scope="module")

@@ -24,6 +24,7 @@ PLAYED_BY = {
     "python": ["docs/guides/python.md", "docs/guides/django.md"],
     "http_api": ["docs/guides/http.md", "docs/guides/gateways.md", "docs/guides/global-logout.md"],
     "systemd": ["docs/deploy/systemd.md"],
+    "docker": ["docs/deploy/docker.md"],
     "client_failover": ["docs/guides/redis.md"],
 }
 # People are slower than replication. The cookies of Express and `tower-sessions` carry no causal token, so another

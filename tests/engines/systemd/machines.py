@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
+from tests.engines.http_port import HttpPort, listeners
 from tests.support import pages
 from tests.support.polling import wait_until
 
@@ -68,7 +69,9 @@ class Machine:
         """
         command = shlex.join(map(str, ["setsid", "bash", "-ec", join_cgroup, "bash", *nspawn]))
         log = self.directory / "console.log"
-        pid = self.sandbox.shell(f"{command} </dev/null >{log} 2>&1 & echo $!")
+        # The shell's process group is killed when it exits, so wait until setsid has left that group.
+        wait_for_setsid = 'while session=$(ps -o sid= $!) && [ "$session" -ne $! ]; do sleep 0.05; done'
+        pid = self.sandbox.shell(f"{command} </dev/null >{log} 2>&1 & {wait_for_setsid}; echo $!")
         (self.directory / "nspawn.pid").write_text(pid)
 
         def has_booted():
@@ -115,6 +118,13 @@ class Machine:
 
     def write(self, path, text, append=False):
         self.run(f'mkdir -p "$(dirname {path})"; printf %s {shlex.quote(text)} {">>" if append else ">"}{path}')
+
+    def listeners(self):
+        return listeners(self.sandbox.run("ip", "netns", "exec", self.name, "ss", "-Hltn"))
+
+    def http_port(self, cluster="prod"):
+        files = self.sandbox.home / cluster / "clients/application"
+        return HttpPort(self.sandbox, f"{self.host}:7301", files / "ca.pem", files / "api-key")
 
     def unit_property(self, name):
         return self.run(f"systemctl show --value --property {name} sojournd")

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.engines.systemd.machines import NETWORK, Machine, block, in_parallel, wait_on_machines
-from tests.support import ROOT, tools
+from tests.support import ROOT, pages, tools
 from tests.support.processes import run
 
 CONFIG = "/etc/sojourn/sojournd.toml"
@@ -20,12 +20,12 @@ pytestmark = pytest.mark.scenario
 
 @pytest.fixture(scope="module")
 def machines(sandbox, binaries, has_failed):
-    tools.apt("binutils", "debootstrap", "e2fsprogs", "redis-tools")
+    tools.apt("binutils", "curl", "debootstrap", "e2fsprogs", "redis-tools")
     installed = tools.from_script(HERE / "install")
     tools.add_to_path(HERE / "bin")
     run(ROOT / "deploy/debian/build", binaries, sandbox.home / "sojourn.deb")
     sandbox.shell(f"ip link add machines type bridge; ip addr add {NETWORK}.1/24 dev machines; ip link set machines up")
-    names = ["eu-1", "us-1", "ap-1", "eu-2", "old-1", "old-2"]
+    names = ["eu-1", "us-1", "ap-1", "eu-2", "old-1", "old-2", "released-1"]
     machines = {name: Machine(sandbox, name, number) for number, name in enumerate(names)}
     disks = {"us-1": "/var/lib/sojourn", "old-2": "/var/lib/private/sojourn"}
     in_parallel(lambda machine: machine.boot(installed, disks.get(machine.name)), machines.values())
@@ -147,6 +147,37 @@ def test_upgrade_from_the_dynamic_user_unit(sandbox, machines):
         machine.run(block("verify-audit-log", "security/audit-log.md") + "systemctl stop sojournd")
 
 
+def test_upgrade_opens_no_port_until_the_operator_asks(sandbox, machines, previous_checkout):
+    machine = machines["released-1"]
+    names = {"prod": "released", "eu-1 us-1 ap-1": machine.name}
+    run(previous_checkout / "deploy/debian/build", previous_checkout / "bin", sandbox.home / "released.deb")
+    machine.upload("released.deb", "released.deb")
+    machine.run("dpkg --install released.deb")
+    sandbox.run(previous_checkout / "bin/sojourn", "prepare", "released", f"eu/{machine.name}={machine.host}")
+    sandbox.shell(pages.substitute(block("copy"), names))
+    machine.run(block("start"))
+    machine.wait_until_ready()
+    assert redis(machine, "SET before upgrade", "released") == "OK"
+    before = machine.listeners()
+    old_binary = machine.run("cksum /usr/bin/sojournd")
+
+    install(machine)
+    assert machine.run("cksum /usr/bin/sojournd") != old_binary
+    sandbox.shell("sojourn prepare released --renew eu/added=added.example\n" + pages.substitute(block("copy"), names))
+    assert "[http]" not in (sandbox.home / "released/nodes/added/sojournd.toml").read_text()
+    machine.run(block("restart"))
+    assert machine.listeners() == before
+
+    sandbox.shell(pages.substitute(block("enable-http"), names))
+    assert machine.listeners() - before == {"0.0.0.0:7301"}
+    port = machine.http_port("released")
+    port.check_session(port.call("Create")[1])
+    assert redis(machine, "GET before", "released") == "upgrade"
+    machine.run(f"sojourn api-key revoke {port.key_id} --file /etc/sojourn/api-keys.toml\n{block('restart')}")
+    assert port.call("Create")[0] == 401
+    machine.run("systemctl stop sojournd")
+
+
 def test_cluster_forms_with_one_node_on_a_dedicated_disk(sandbox, nodes):
     in_parallel(lambda machine: machine.run(block("start")), nodes[1:])
     in_parallel(Machine.wait_until_ready, nodes)
@@ -166,6 +197,21 @@ def test_redis_port_works_across_regions(sandbox, nodes):
         )
     anonymous = f"redis-cli -h {nodes[0].host} --tls --cacert prod/clients/application/ca.pem GET greeting"
     assert "NOAUTH" in sandbox.shell(anonymous)
+
+
+def test_first_api_key_works_in_every_region(sandbox, nodes):
+    created = sandbox.shell(block("http"))
+    for machine in nodes:
+        machine.http_port().check_session(created)
+        assert machine.http_port().key not in machine.run("journalctl --no-pager")
+
+
+def test_gateway_and_oidc_provider(nodes, provider):
+    for machine in nodes:
+        machine.upload(provider.ca_file, "/etc/sojourn/sso-ca.pem")
+        machine.write(CONFIG, provider.settings("systemd.md", "/etc/sojourn/sso-ca.pem"), append=True)
+        machine.run(f"chmod 600 /etc/sojourn/sso-ca.pem\n{block('restart')}")
+        machine.http_port().check_gateway_and_logout(provider)
 
 
 def test_audit_log(machines):
@@ -241,6 +287,7 @@ def test_node_is_added(sandbox, machines):
     machine.write(CONFIG, block("redis-settings"), append=True)
     machine.run(block("restart"))
     assert redis(machine, "GET greeting") == "hello"
+    assert machine.http_port().call("Create")[0] == 200
 
 
 def test_root_recovers_from_a_lost_majority(machines):
