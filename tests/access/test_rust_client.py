@@ -105,6 +105,7 @@ def test_revoked_and_untrusted_servers_are_rejected_in_both_modes(cluster, stack
     shops = [Shop(cluster, stack, "web", env) for env in modes]
     for shop in shops:
         shop.fill_cart()
+    cluster.cli("members", "--crl", crl)
     crl.write_text(pki.crl(cluster, *map(pki.certificate_of, cluster.nodes)))
 
     key = with_key(cluster)
@@ -119,6 +120,7 @@ def test_revoked_and_untrusted_servers_are_rejected_in_both_modes(cluster, stack
     # A client retries a failed handshake until its deadline, so the cases run concurrently.
     with ThreadPoolExecutor(len(cases)) as pool:
         errors = pool.map(partial(startup_error, cluster), (env for env, _ in cases))
+        assert "certificate was revoked" in run_combined(*cluster.command, "members", "--crl", crl, status=None)
     for error, (_, expected) in zip(errors, cases, strict=True):
         assert expected in error
         assert cluster.api_key not in error
@@ -145,3 +147,4 @@ def test_load_balancers_carry_requests_and_fail_over(cluster, stack, tmp_path):
     first.process.send_signal(signal.SIGHUP)
     wait_until("the node stops serving", lambda: not first.is_ready())
     wait_until("the client has moved", lambda: shop.visit("/cart", b"item=tea&quantity=1").status == 200)
+    assert first.metric("sojourn_call_errors_total", "NOT_READY")

@@ -33,7 +33,7 @@ const VISIBLE_CLUSTER_FLAGS_BY_COMMAND: &[(&str, &[&str])] = &[
     ("node restart", LOCAL_CLUSTER_FLAGS),
     ("node list", LOCAL_CLUSTER_FLAGS),
     ("context", &[]),
-    ("context add", &["endpoints", "ca", "cert", "key", "proxied"]),
+    ("context add", &["endpoints", "ca", "cert", "key", "crl", "proxied"]),
     ("demo", &[]),
     ("prepare", &[]),
     ("size", &[]),

@@ -168,12 +168,10 @@ fn print_getting_started(cluster: &LocalCluster, output: &Output) {
     output.print_line(format!("certificate   {}", state.cert_file.display()));
     output.print_line(format!("private key   {}", state.key_file.display()));
     output.print_line(format!("logs          {dir}/logs"));
-    if let Some(address) = cluster.spec().http_address(first) {
+    if let Some(url) = cluster.spec().operations_url(first) {
         let password = cluster.spec().console_password_file();
-        output.print_line(format!("console       http://{address}/ (password in {})", password.display()));
-        output.print_line(format!(
-            "metrics       http://{address}/metrics (other nodes use the following ports)"
-        ));
+        output.print_line(format!("console       {url}/ (password in {})", password.display()));
+        output.print_line(format!("metrics       {url}/metrics (other nodes use the following ports)"));
     }
     if let Some(address) = cluster.spec().redis_address(first) {
         output.print_line(format!("redis         {address} (other nodes use the following ports)"));

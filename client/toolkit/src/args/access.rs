@@ -41,6 +41,9 @@ pub struct ClusterSelectionArgs {
     /// Private key of the client certificate (PEM).
     #[arg(long, global = true, env = "SOJOURN_KEY", value_name = "FILE", help_heading = CLUSTER_SELECTION_HEADING)]
     pub(crate) key: Option<PathBuf>,
+    /// Reject nodes whose certificates are in this revocation list (PEM).
+    #[arg(long, global = true, env = "SOJOURN_CRL", value_name = "FILE", help_heading = CLUSTER_SELECTION_HEADING)]
+    pub(crate) crl: Option<PathBuf>,
     /// Reach every node through --endpoints instead of at its advertised address, as with a published Docker
     /// port; with several nodes, the proxy must route by TLS server name (SNI).
     #[arg(
@@ -112,7 +115,7 @@ A context is a saved name for a cluster's endpoints and TLS files. A command sel
 from the first of these that is set: command-line flags, environment variables, the current
 context, and finally the local cluster in ./sojourn-data.")]
 pub enum ContextCommand {
-    /// Save --endpoints, --ca, --cert, --key and --proxied as a named context.
+    /// Save --endpoints, --ca, --cert, --key, --crl and --proxied as a named context.
     #[command(after_help = "\
 Example:
   sojourn context add prod --endpoints eu-1.example:7001 --ca ca.pem --cert me.pem --key me.key

@@ -1,8 +1,9 @@
 //! Connects clients to a local or remote cluster.
 
+use std::path::Path;
 use std::time::Duration;
 
-use sojourn_client::{Client, ClientConfig, TlsConfig};
+use sojourn_client::{Client, ClientBuilder, ClientConfig, TlsConfig};
 
 use super::proxy::client_environment;
 use super::state::{ClusterState, NodeEntry};
@@ -53,5 +54,18 @@ async fn connect_to_endpoints(
     let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
     let mut config = ClientConfig::new(endpoints, &state.cluster_id, tls).request_timeout_ms(timeout_ms);
     config.region = region.map(str::to_owned);
-    Ok(Client::connect_with(config, client_environment(&state.proxy_addresses)).await?)
+    connect(config, &state.proxy_addresses, state.crl_file.as_deref()).await
+}
+
+pub(super) async fn connect(
+    config: ClientConfig,
+    proxy_addresses: &[String],
+    crl_file: Option<&Path>,
+) -> Result<Client, CliError> {
+    let mut builder =
+        ClientBuilder::with_certificate(config).environment(client_environment(proxy_addresses));
+    if let Some(file) = crl_file {
+        builder = builder.crl_file(file);
+    }
+    Ok(builder.connect().await?)
 }

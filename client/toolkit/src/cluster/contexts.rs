@@ -28,6 +28,9 @@ pub struct ConnectionSettings {
     /// The path of the client's private key.
     #[serde(rename = "key")]
     pub(crate) private_key_file: PathBuf,
+    /// The path of the CRL that the nodes' certificates are checked against.
+    #[serde(default, rename = "crl", skip_serializing_if = "Option::is_none")]
+    pub(crate) crl_file: Option<PathBuf>,
     /// Whether the endpoints are proxies through which every node is reached. It is saved only if set,
     /// because earlier releases reject unknown keys.
     #[serde(default, rename = "proxied", skip_serializing_if = "std::ops::Not::not")]
@@ -35,8 +38,8 @@ pub struct ConnectionSettings {
 }
 
 impl ConnectionSettings {
-    /// Builds the settings from `--endpoints`, `--ca`, `--cert`, `--key` and `--proxied`, making the paths
-    /// absolute.
+    /// Builds the settings from `--endpoints`, `--ca`, `--cert`, `--key`, `--crl` and `--proxied`, making the
+    /// paths absolute.
     pub fn from_args(args: &ClusterSelectionArgs) -> Result<Self, CliError> {
         let (false, Some(ca), Some(cert), Some(key)) =
             (args.endpoints.is_empty(), &args.ca, &args.cert, &args.key)
@@ -53,6 +56,7 @@ impl ConnectionSettings {
             ca_file: file(ca)?,
             cert_file: file(cert)?,
             private_key_file: file(key)?,
+            crl_file: args.crl.as_deref().map(file).transpose()?,
             is_proxied: args.proxied,
         })
     }
@@ -170,6 +174,7 @@ mod tests {
             ca_file: file("ca"),
             cert_file: file("cert"),
             private_key_file: file("key"),
+            crl_file: None,
             is_proxied: false,
         }
     }

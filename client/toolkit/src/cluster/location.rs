@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use sojourn_client::cluster_types::{Member, NodeState};
-use sojourn_client::{Client, ClientConfig, TlsConfig};
+use sojourn_client::{ClientConfig, TlsConfig};
 use sojourn_files::pem;
 use sojourn_node::security::PeerIdentity;
 
+use super::connect::connect;
 use super::contexts::{ConnectionSettings, SavedClusterConnections};
-use super::proxy::client_environment;
 use super::state::{ClusterState, NodeEntry};
 use crate::args::access::{ClusterSelectionArgs, ClusterSelector};
 use crate::error::CliError;
@@ -32,7 +32,14 @@ impl ClusterLocation {
     /// uses the default saved context or, if there is none, the local cluster in the default data directory.
     pub fn resolve(args: &ClusterSelectionArgs, selector: Option<ClusterSelector>) -> Result<Self, CliError> {
         let from_context = |contexts: &SavedClusterConnections, name: &str| {
-            contexts.connection_settings(name).cloned().map(Self::Remote)
+            let saved = contexts.connection_settings(name)?.clone();
+            Ok(Self::Remote(ConnectionSettings { crl_file: args.crl.clone().or(saved.crl_file), ..saved }))
+        };
+        let local = || match args.crl {
+            Some(_) => {
+                Err(CliError::Usage("--crl and SOJOURN_CRL do not apply to a local cluster".to_owned()))
+            }
+            None => Ok(Self::Local(args.data_dir())),
         };
         match (selector, &args.context) {
             (Some(ClusterSelector::Endpoints), _) => ConnectionSettings::from_args(args).map(Self::Remote),
@@ -41,11 +48,11 @@ impl ClusterLocation {
             {
                 from_context(&SavedClusterConnections::read()?, name)
             }
-            (Some(_), _) => Ok(Self::Local(args.data_dir())),
+            (Some(_), _) => local(),
             (None, _) => {
                 let contexts = SavedClusterConnections::read()?;
                 let current = contexts.current_context_name.as_deref();
-                current.map_or_else(|| Ok(Self::Local(args.data_dir())), |name| from_context(&contexts, name))
+                current.map_or_else(local, |name| from_context(&contexts, name))
             }
         }
     }
@@ -82,7 +89,7 @@ async fn discover_remote_cluster(settings: &ConnectionSettings) -> Result<Cluste
     let cluster_id = validate_tls_files(settings, &tls)?;
     let timeout_ms = u32::try_from(DISCOVERY_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
     let config = ClientConfig::new(&settings.endpoints, &cluster_id, tls).request_timeout_ms(timeout_ms);
-    let client = Client::connect_with(config, client_environment(settings.proxy_addresses())).await?;
+    let client = connect(config, settings.proxy_addresses(), settings.crl_file.as_deref()).await?;
     // Every client may read the layout. Only operators also see the members that are not in it, such as joining ones.
     let members = match client.members().await {
         Err(error) if error.details().is_some_and(|details| details.reason == "NOT_GRANTED") => {
@@ -104,6 +111,7 @@ async fn discover_remote_cluster(settings: &ConnectionSettings) -> Result<Cluste
         key_file: settings.private_key_file.clone(),
         control_socket: PathBuf::new(),
         proxy_addresses: settings.proxy_addresses().to_vec(),
+        crl_file: settings.crl_file.clone(),
     })
 }
 

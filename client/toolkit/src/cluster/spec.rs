@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use rand::Rng;
 use serde::Serialize;
-use sojourn_node::config::Config;
+use sojourn_node::config::{Config, ExtendedConfig};
 
 use super::state::{ClusterState, NodeEntry};
 use crate::api_keys::{self, LOCAL_KEYS_FILE_NAME};
@@ -168,6 +168,12 @@ impl LocalClusterSpec {
     /// Returns the HTTP address of a node's web console and metrics, or `None` if that listener is disabled.
     pub fn http_address(&self, node: &NodeEntry) -> Option<String> {
         self.node_address_from_base_port(self.http_base_port, node)
+    }
+
+    /// Returns the URL of that port, as the configuration of a node that has started determines it.
+    pub fn operations_url(&self, node: &NodeEntry) -> Option<String> {
+        let uses_tls = ExtendedConfig::read(&self.node_config_file(node)).ok()?.extensions.api.uses_tls();
+        Some(format!("{}://{}", if uses_tls { "https" } else { "http" }, self.http_address(node)?))
     }
 
     /// Returns the address of a node's Redis port, or `None` if that port is disabled.

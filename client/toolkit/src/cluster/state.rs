@@ -32,6 +32,8 @@ pub struct ClusterState {
     /// The proxies through which every node is reached. Empty if nodes are dialed directly.
     #[serde(skip)]
     pub(super) proxy_addresses: Vec<String>,
+    #[serde(skip)]
+    pub(super) crl_file: Option<PathBuf>,
 }
 
 /// The name, region and address of one node.
@@ -107,6 +109,7 @@ impl ClusterState {
             key_file: tls.key_path(DEV_CLIENT_NAME),
             control_socket: dir.join("control.sock"),
             proxy_addresses: Vec::new(),
+            crl_file: None,
         }
     }
 
