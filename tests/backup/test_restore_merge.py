@@ -96,3 +96,17 @@ def test_later_login_survives_another_rebuild_but_not_another_logout(sites, rest
         assert site.devices("global") == ["new"]
         global_logout(site, "global")
         assert not site.is_live(restored.new["global"])
+
+
+def test_session_that_expired_since_the_backup_displaces_no_other(sites, tmp_path):
+    with sites.start() as site:
+        site.cli("policy", "set", "shop", "--sessions-max", "2")
+        site.log_in("ada", "old")
+        site.call("eu", "Create", idleTimeoutMs=1_000, changes={"setAuth": {"principal": "ada"}})
+        expiry = time.time() + 1
+        site.backup(tmp_path)
+    with sites.start() as site:
+        site.log_in("ada", "new")
+        wait_until("the session has expired", lambda: time.time() > expiry)
+        site.restore(tmp_path)
+        assert site.devices("ada") == ["new", "old"]

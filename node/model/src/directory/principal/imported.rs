@@ -9,7 +9,7 @@ use super::{
 };
 use crate::command::Changes;
 use crate::directory::SessionListEntry;
-use crate::session::Session;
+use crate::session::{Key, Origin, Session};
 
 #[doc(hidden)]
 impl Principal {
@@ -29,7 +29,8 @@ impl Principal {
         let last_logout_ms = writes.iter().map(|write| write.timestamp().wall_ms()).max()?;
         let exemptions: Vec<_> = lists
             .iter()
-            .flat_map(local_logins)
+            // A restored login that has not seen a logout of its own cluster was ended by that logout.
+            .flat_map(|list| logins(list, |origin| !origin.is_from_another_cluster()))
             .filter(|login| login.login_ms > last_logout_ms.saturating_add(clock_skew_ms))
             .flat_map(|login| logout_ids(imported).map(move |logout| (login.key, logout.clone())))
             .filter(|exemption| !self.logout_exemptions.contains(exemption))
@@ -38,14 +39,18 @@ impl Principal {
         (!exemptions.is_empty())
             .then(|| build_set_changes([(LOGOUT_EXEMPTIONS_SET_NAME, exemptions, Vec::new())]))
     }
+
+    /// Unstable. Returns the sessions that another cluster added to `list`.
+    pub fn restored_sessions(list: &Session) -> impl Iterator<Item = Key> {
+        logins(list, Origin::is_from_another_cluster).map(|login| login.key)
+    }
 }
 
-/// Omits restored logins. If one of those has not seen a logout of its own cluster, that logout has ended it.
-fn local_logins(list: &Session) -> impl Iterator<Item = SessionListEntry> {
+fn logins(list: &Session, is_wanted_writer: fn(Origin) -> bool) -> impl Iterator<Item = SessionListEntry> {
     let members = list.body().and_then(|body| find_set_members_by_name(body, USER_SESSIONS_SET_NAME));
-    members.into_iter().flatten().filter_map(|(member, presence)| {
+    members.into_iter().flatten().filter_map(move |(member, presence)| {
         let (_, additions) = presence.all_and_unremoved_add_vectors();
-        let is_local = additions.dots.keys().any(|origin| !origin.is_from_another_cluster());
-        SessionListEntry::decode(member).filter(|_| is_local)
+        let is_wanted = additions.dots.keys().copied().any(is_wanted_writer);
+        SessionListEntry::decode(member).filter(|_| is_wanted)
     })
 }

@@ -1,5 +1,7 @@
 //! Imports the records of the global partition: session lists, logouts, provider indexes and policies.
 
+use std::collections::BTreeSet;
+
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::Command;
 use sojourn_model::directory::Principal;
@@ -42,6 +44,22 @@ impl RequestCoordinator {
         }
     }
 
+    /// Returns the sessions that a restore has added to a principal's list.
+    pub(super) async fn load_restored_sessions(
+        &self,
+        name: PrincipalName<'_>,
+    ) -> Result<BTreeSet<Key>, Failure> {
+        Ok(self.load_list_records(name).await?.iter().flat_map(Principal::restored_sessions).collect())
+    }
+
+    async fn load_list_records(&self, name: PrincipalName<'_>) -> Result<Vec<Session>, Failure> {
+        let mut lists = Vec::new();
+        for key in self.list_of(name).record_keys(self.engine.trusted_wall_ms()?) {
+            lists.extend(self.load_global_record(key).await?);
+        }
+        Ok(lists)
+    }
+
     /// Keeps the global logouts in `imported` from ending the sessions that their user has started here since.
     async fn exempt_later_logins(
         &self,
@@ -51,15 +69,10 @@ impl RequestCoordinator {
     ) -> Result<(), Failure> {
         let Some(Decision::Principal(principal)) = Decision::from_record(imported) else { return Ok(()) };
         let namespace = &*imported.birth.namespace;
-        let locator = self.list_of(PrincipalName { namespace, principal: &principal });
-        let now_ms = self.engine.trusted_wall_ms()?;
-        if imported.birth.absolute_deadline_ms <= now_ms {
+        if imported.birth.absolute_deadline_ms <= self.engine.trusted_wall_ms()? {
             return Ok(());
         }
-        let mut lists = Vec::new();
-        for list_key in locator.record_keys(now_ms) {
-            lists.extend(self.load_global_record(list_key).await?);
-        }
+        let lists = self.load_list_records(PrincipalName { namespace, principal: &principal }).await?;
         let known = Principal::from_records(self.load_global_record(key).await?.as_ref());
         if let Some(changes) =
             known.exempt_later_logins(imported, &lists, self.engine.config().clock_offset_max_ms)

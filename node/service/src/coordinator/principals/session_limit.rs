@@ -25,7 +25,13 @@ impl RequestCoordinator {
         others.retain(|entry| entry.key != key);
         let is_inactive = |state: &EntryState| matches!(state, EntryState::Idle(_) | EntryState::Missing);
         let excess = self
-            .find_excess(name, &others, policy.sessions_max().saturating_sub(1), is_inactive, deadline)
+            .find_excess(
+                name,
+                &others,
+                policy.sessions_max().saturating_sub(1),
+                |_, state| is_inactive(state),
+                deadline,
+            )
             .await?;
         let active_count = excess.iter().filter(|(_, state)| !state.is_gone() && !is_inactive(state)).count();
         if active_count > 0 && policy.session_limit_action() == SessionLimitAction::Refuse {
@@ -49,9 +55,17 @@ impl RequestCoordinator {
             return Ok(Vec::new());
         }
         let mut listed = self.load_listed_sessions(name).await?;
+        if listed.len() <= sessions_max {
+            return Ok(Vec::new());
+        }
         effective.history.rank_for_session_limit(&effective.policy, &mut listed);
         // When a partition heals, a list can arrive before its sessions, so a missing record proves nothing.
-        let is_inactive = |state: &EntryState| matches!(state, EntryState::Idle(_));
+        // A restore, however, omits the sessions that have expired since the backup.
+        let restored = self.load_restored_sessions(name).await?;
+        let is_inactive = |key, state: &EntryState| match state {
+            EntryState::Missing | EntryState::InFlight => restored.contains(&key),
+            state => matches!(state, EntryState::Idle(_)),
+        };
         let excess = self.find_excess(name, &listed, sessions_max, is_inactive, deadline).await?;
         self.evict(name, excess, deadline).await
     }
@@ -64,7 +78,7 @@ impl RequestCoordinator {
         name: PrincipalName<'_>,
         ranked: &'a [SessionListEntry],
         kept_max: usize,
-        is_inactive: impl Fn(&EntryState) -> bool,
+        is_inactive: impl Fn(Key, &EntryState) -> bool,
         deadline: Deadline,
     ) -> Result<Vec<Excess<'a>>, Failure> {
         let excess_count = ranked
@@ -83,7 +97,7 @@ impl RequestCoordinator {
             gone_count += usize::from(state.is_gone());
             checked.push((entry, state));
         }
-        checked.sort_by_key(|(_, state)| (!state.is_gone(), !is_inactive(state)));
+        checked.sort_by_key(|(entry, state)| (!state.is_gone(), !is_inactive(entry.key, state)));
         checked.truncate(excess_count);
         Ok(checked)
     }
