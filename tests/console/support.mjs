@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { open, runScenario, screenshots, sojourn, tabTo, until } from "./browser.mjs";
-import { data, post, SESSIONS } from "./cluster.mjs";
+import { apiKey, data, post, SESSIONS } from "./cluster.mjs";
 
 const MARKUP = `<img src=x onerror="document.title='x'"><b>'&amp;`;
 const REVERSING = "invoice\u202Efdp.exe";
@@ -146,9 +146,29 @@ async function turnsPages(browser, url) {
   await expectTexts(page, "#user .bar p", ["1–20 of 22"]);
 }
 
+async function listsApiKeys(browser, url) {
+  const [kept, revoked] = ["billing", "retired"].map((client) => JSON.parse(sojourn("api-key", "create", client)));
+  sojourn("api-key", "revoke", revoked.id);
+  for (const size of ["desk", "phone"]) {
+    const { page, problems } = await open(browser, size, "light", url);
+    const response = page.waitForResponse(`${url}console/api-keys`);
+    await activate(page, "#list-keys");
+    await logIn(page);
+    const body = await (await response).text();
+    assert([apiKey, kept.key, revoked.key].every((key) => !body.includes(key.slice(-20))));
+    await expectTexts(page, "#keys strong", ["active", "active", "revoked"]);
+    await expectTexts(page, "#keys td:nth-child(4)", ["this node's file", "cluster", "cluster"]);
+    assert.deepEqual((await texts(page, "#keys code")).slice(1), [kept.id, revoked.id]);
+    await checkLayout(page, `keys-${size}`, "#api-keys");
+    assert.deepEqual(problems, []);
+    await page.close();
+  }
+}
+
 await runScenario({
   endsSessionsByKeyboard: (browser, url) => endsSessions(browser, url, "desk", "light"),
   endsSessionsOnPhone: (browser, url) => endsSessions(browser, url, "phone", "dark"),
   watchesPartition,
   turnsPages,
+  listsApiKeys,
 });

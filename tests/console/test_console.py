@@ -34,7 +34,7 @@ def traffic(cluster):
         users.kill()
 
 
-@pytest.mark.parametrize("scenario", ["endsSessionsByKeyboard", "endsSessionsOnPhone", "turnsPages"])
+@pytest.mark.parametrize("scenario", ["endsSessionsByKeyboard", "endsSessionsOnPhone", "turnsPages", "listsApiKeys"])
 def test_support_request(in_browser, scenario):
     in_browser(scenario, "support.mjs")
 

@@ -151,11 +151,11 @@ pub(super) async fn explain_session(
     Json(ExplainSessionParams { namespace, session_id }): Json<ExplainSessionParams>,
 ) -> Result<Json<SessionHistoryView>, ConsoleError> {
     let console = Console::require_operator_login(&console, &headers)?;
-    let request = feed::ExplainRequest { namespace, session_id: session_id.trim().to_owned() };
-    let response = ExplainServiceClient::new(console.local_grpc_services.clone())
-        .explain(request_with_timeout(request))
-        .await;
-    Ok(Json(response.map_err(to_console_error)?.into_inner().into()))
+    let request =
+        feed::ExplainRequest { namespace: namespace.clone(), session_id: session_id.trim().to_owned() };
+    let mut client = ExplainServiceClient::new(console.local_grpc_services.clone());
+    let explain = client.explain(request_with_timeout(request));
+    Ok(Json(console.audit_lookup("ExplainSession", &namespace, explain).await?.into()))
 }
 
 pub(super) async fn plan_node_change(
@@ -214,7 +214,7 @@ pub(super) async fn set_log_filter(
     Ok(Json(LogFilterBody { log_filter: response.log_filter }))
 }
 
-fn request_with_timeout<T>(message: T) -> Request<T> {
+pub(super) fn request_with_timeout<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(OPERATOR_ACTION_TIMEOUT);
     request
@@ -290,6 +290,6 @@ impl From<feed::ExplainResponse> for SessionHistoryView {
 }
 
 /// Converts a protobuf enum name to display text. For example, `VERDICT_LOST_TO_END` becomes `lost to end`.
-fn humanize_enum_name(name: &str, prefix: &str) -> String {
+pub(super) fn humanize_enum_name(name: &str, prefix: &str) -> String {
     name.trim_start_matches(prefix).to_lowercase().replace('_', " ")
 }

@@ -5,6 +5,7 @@
 //! nodes over TLS. Support requests go directly to the request service.
 
 mod actions;
+mod api_keys;
 mod hosts;
 mod login;
 mod page;
@@ -131,6 +132,7 @@ pub(crate) fn console_routes(console: SharedConsole, hosts: Arc<[String]>) -> Ro
         .route(END_SESSION_PATH, post(support::end_session))
         .route(END_ALL_SESSIONS_PATH, post(support::end_all_sessions))
         .route("/console/watch-logout", post(support::watch_logout))
+        .route("/console/api-keys", post(api_keys::list_api_keys))
         .route("/console/plan", post(actions::plan_node_change))
         .route("/console/change", post(actions::apply_node_change))
         .route("/console/log-filter", post(actions::set_log_filter))

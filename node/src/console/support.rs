@@ -4,9 +4,10 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use serde::Deserialize;
-use sojourn_base::status::Failure;
+use sojourn_base::status::{Failure, Reason};
 use sojourn_service::coordinator::PrincipalName;
 use sojourn_service::service::support::{LogoutProgress, SessionPage, SupportService, UserMatches};
+use tonic::{Response, Status};
 
 use super::actions::to_console_error;
 use super::login::{ConsoleError, login_required_error, node_starting_error};
@@ -52,6 +53,26 @@ impl UserParams {
 impl Console {
     fn support(&self) -> Result<&SupportService, ConsoleError> {
         self.support.as_ref().ok_or_else(node_starting_error)
+    }
+
+    /// Sends a gRPC request that is not audited for other clients, and audits it as `method`.
+    pub(super) async fn audit_lookup<T>(
+        &self,
+        method: &str,
+        namespace: &str,
+        lookup: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, ConsoleError> {
+        let support = self.support()?;
+        let entry = support
+            .begin_audit(method, namespace)
+            .map_err(|failure| to_console_error(failure.into_status()))?;
+        let result = lookup.await;
+        let error_reason = result.as_ref().err().map(|status| {
+            let reason = status.metadata().get(sojourn_proto::metadata::REASON);
+            reason.and_then(|it| it.to_str().ok()).unwrap_or(Reason::Internal.as_str())
+        });
+        support.finish_audit(entry, error_reason);
+        result.map(Response::into_inner).map_err(to_console_error)
     }
 }
 

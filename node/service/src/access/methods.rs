@@ -183,7 +183,8 @@ const AUDITED_METHODS: &[&str] = &[
 ];
 
 /// The console's lookups. Unlike the reads of applications, they are audited.
-const CONSOLE_LOOKUPS: [&str; 4] = ["FindUser", "ViewSessions", "WatchLogout", "ViewApiKeys"];
+const CONSOLE_LOOKUPS: [&str; 5] =
+    ["FindUser", "ViewSessions", "WatchLogout", "ViewApiKeys", "ExplainSession"];
 
 /// Returns the method name without its service prefix if the method is audited, and `None` otherwise.
 pub(super) fn audited_method_name(path: &str) -> Option<&str> {

@@ -192,7 +192,18 @@ impl SupportService {
         Ok(self.run(Method::new("WatchLogout", Role::Read), "", None, watch).await?.into())
     }
 
-    /// Runs an operation under admission control, and audits it in the console's name.
+    /// Like [`Caller::begin_audit`], in the console's name.
+    pub fn begin_audit(&self, method: &str, namespace: &str) -> Result<Option<AuditEntry>, Failure> {
+        let entry = self.caller.begin_audit(method, namespace)?;
+        Ok(entry.map(|entry| AuditEntry { client: AUDIT_CLIENT.to_owned(), ..entry }))
+    }
+
+    /// Writes an entry from [`Self::begin_audit`]. `error_reason` is `None` if the request succeeded.
+    pub fn finish_audit(&self, entry: Option<AuditEntry>, error_reason: Option<&str>) {
+        self.caller.finish_audit(entry, error_reason);
+    }
+
+    /// Runs an operation under admission control, and audits it.
     async fn run<T, Work: Future<Output = Result<T, Failure>>>(
         &self,
         method: Method,
@@ -200,13 +211,13 @@ impl SupportService {
         session: Option<Key>,
         work: impl FnOnce(Deadline) -> Work,
     ) -> Result<T, Failure> {
-        let entry = self.caller.begin_audit(method.name, namespace)?;
+        let entry = self.begin_audit(method.name, namespace)?;
         let result =
             Box::pin(self.service.coordinator.run_with_priority(method.priority, Some(TIMEOUT), work)).await;
         // A reference that matches no session could be anything, such as a pasted session ID.
         let session = session.filter(|_| result.is_ok()).map(format_reference).unwrap_or_default();
-        let entry = entry.map(|entry| AuditEntry { client: AUDIT_CLIENT.to_owned(), session, ..entry });
-        self.caller.finish_audit(entry, failure_reason(&result));
+        let entry = entry.map(|entry| AuditEntry { session, ..entry });
+        self.finish_audit(entry, failure_reason(&result));
         result
     }
 

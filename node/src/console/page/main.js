@@ -1,5 +1,6 @@
 // Follows the cluster and shows it.
 
+import { startApiKeys } from "./api-keys.js";
 import { byId, element } from "./dom.js";
 import { startExplain } from "./explain.js";
 import { showMap } from "./map.js";
@@ -85,4 +86,5 @@ byId("log-filter").addEventListener("submit", async (event) => {
 startOperator();
 startExplain();
 startUsers();
+startApiKeys();
 follow();

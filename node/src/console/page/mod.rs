@@ -15,7 +15,7 @@ const CSS_CONTENT_TYPE: &str = "text/css; charset=utf-8";
 const JS_CONTENT_TYPE: &str = "text/javascript; charset=utf-8";
 
 /// The name, content type and content of each static file.
-const STATIC_FILES: [(&str, &str, &str); 14] = [
+const STATIC_FILES: [(&str, &str, &str); 15] = [
     ("style.css", CSS_CONTENT_TYPE, include_str!("style.css")),
     ("main.js", JS_CONTENT_TYPE, include_str!("main.js")),
     ("dom.js", JS_CONTENT_TYPE, include_str!("dom.js")),
@@ -30,6 +30,7 @@ const STATIC_FILES: [(&str, &str, &str); 14] = [
     ("names.js", JS_CONTENT_TYPE, include_str!("names.js")),
     ("session-state.js", JS_CONTENT_TYPE, include_str!("session-state.js")),
     ("logouts.js", JS_CONTENT_TYPE, include_str!("logouts.js")),
+    ("api-keys.js", JS_CONTENT_TYPE, include_str!("api-keys.js")),
 ];
 
 /// The console's Content Security Policy. The page may load resources from this node only, may connect only

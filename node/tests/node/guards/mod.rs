@@ -7,11 +7,13 @@
 //! | `amplification`, `hangups` | Check the memory of streams and decoded messages, and logouts whose sender leaves. |
 //! | `requests` | Checks the guards for each RPC and each Redis command. |
 //! | `logout_allowance` | Checks that limits which other requests have exhausted do not reject a logout. |
+//! | `console` | Checks the guards for each support route of the console. |
 //! | `fixture`, `probe` | Provide a node with every port open, and a client for each path. |
 
 mod access;
 mod amplification;
 mod cluster_rules;
+mod console;
 mod fixture;
 mod hangups;
 mod logout_allowance;

@@ -52,6 +52,17 @@ impl AccessPath {
     }
 }
 
+/// The console's routes that read private data or end sessions, each with its method in the audit log.
+pub(super) const CONSOLE_ROUTES: [(&str, &str); 7] = [
+    ("find-user", "FindUser"),
+    ("user-sessions", "ViewSessions"),
+    ("end-session", "EndSession"),
+    ("end-all-sessions", "EndAllSessions"),
+    ("watch-logout", "WatchLogout"),
+    ("api-keys", "ViewApiKeys"),
+    ("explain", "ExplainSession"),
+];
+
 /// A security control that the tests check on every access path that it applies to.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Guard {
