@@ -9,6 +9,7 @@ use sojourn_node::security::{PeerIdentity, TlsFiles};
 use super::clients::unauthorized;
 
 use crate::interpose::with_seeded_randomness;
+use crate::plan::Plan;
 
 /// The ID of the simulated cluster.
 pub(super) const CLUSTER_ID: &str = "sim";
@@ -94,7 +95,7 @@ impl ClusterCa {
 
     /// Writes the access control file that grants each simulated client its roles and namespaces, and returns
     /// the file's path.
-    pub(super) fn write_grants_file(&self) -> Result<PathBuf, CertificateError> {
+    pub(super) fn write_grants_file(&self, plan: &Plan) -> Result<PathBuf, CertificateError> {
         let grant = |client, namespace| {
             format!(
                 "[[grant]]\nclient = {client:?}\nnamespaces = [{namespace:?}]\n\
@@ -105,7 +106,10 @@ impl ClusterCa {
         // The last grant applies to Redis clients that authenticate without a user name.
         let grants = [
             grant(CLIENT_NAME, "*"),
-            grant(unauthorized::UNAUTHORIZED_CLIENT_NAME, "elsewhere"),
+            grant(
+                unauthorized::UNAUTHORIZED_CLIENT_NAME,
+                if unauthorized::is_denied_by_cluster(plan) { "*" } else { unauthorized::OTHER_NAMESPACE },
+            ),
             grant("default", "redis*"),
         ];
         std::fs::write(&file, grants.concat())?;

@@ -88,7 +88,7 @@ pub(super) fn node_config(
     config.replication.in_flight_bytes_max = config.replication.in_flight_bytes_max.min(buffer_bytes_max);
     config.replication.batch_bytes_max =
         config.replication.batch_bytes_max.min(config.replication.in_flight_bytes_max);
-    config.access.grants_file = cluster_ca.write_grants_file().map_err(|error| to_run_error(&error))?;
+    config.access.grants_file = cluster_ca.write_grants_file(plan).map_err(|error| to_run_error(&error))?;
     if shape.redis_web_users_per_region > 0 || has_redis_workload(plan) {
         config.redis.listen = format!("0.0.0.0:{REDIS_PORT}");
         config.redis.tls = true;

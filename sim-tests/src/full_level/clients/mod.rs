@@ -164,6 +164,9 @@ impl SimClient {
         let library_client = context.connect_client(retries, seed).await;
         if index_in_plan == Some(0) {
             set_session_limit_policy(&library_client, context.plan.shape.sessions_per_principal_max).await;
+            if unauthorized::is_denied_by_cluster(&context.plan) {
+                unauthorized::restrict_grants(&library_client).await;
+            }
         }
         context.shared_state.progress.lock().connected_client_count += 1;
         Self { context, index_in_plan, library_client, single_node_clients: BTreeMap::new() }

@@ -5,21 +5,44 @@
 
 use std::time::Duration;
 
+use sojourn_client::access_types::{Grant, SetGrantsRequest};
 use sojourn_client::{Changes, Client, Error, SessionId};
 
 use super::super::blackboard::SimulationPhase;
 use super::super::content::NAMESPACE;
-use super::ClientContext;
+use super::{ClientContext, RETRY_INTERVAL};
+use crate::plan::Plan;
 use crate::record::RunEvent;
 
 /// The name in the unauthorized client's certificate.
 pub(in crate::full_level) const UNAUTHORIZED_CLIENT_NAME: &str = "stranger";
+/// The only namespace that it may access.
+pub(in crate::full_level) const OTHER_NAMESPACE: &str = "elsewhere";
 
 /// The interval between the unauthorized client's attempts to access a session.
 const ACCESS_ATTEMPT_INTERVAL: Duration = Duration::from_millis(1_500);
 const REQUEST_TIMEOUT_MS: u32 = 2_000;
 /// The random seed of the unauthorized client. It differs from the seeds of all other clients.
 const UNAUTHORIZED_CLIENT_SEED: u64 = 0x57a6 << 40;
+
+/// Returns whether the grants file gives this client full access, so that only the cluster's rules deny it. Those must
+/// then apply on every node that restarts, joins or loses its data.
+pub(in crate::full_level) fn is_denied_by_cluster(plan: &Plan) -> bool {
+    plan.seed % 4 == 3
+}
+
+/// Restricts this client's grants, and waits until every region has confirmed the change.
+pub(super) async fn restrict_grants(operator: &Client) {
+    let grants = vec![Grant { role: "app".to_owned(), namespace: OTHER_NAMESPACE.to_owned() }];
+    let request = SetGrantsRequest { client: UNAUTHORIZED_CLIENT_NAME.to_owned(), grants, reset: false };
+    while !operator
+        .set_grants(request.clone())
+        .await
+        .is_ok_and(|response| response.regions.iter().all(|region| region.applied))
+    {
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
 
 /// Tries to access sessions until the run ends, and records a violation if a response reveals anything about
 /// a session.
