@@ -55,6 +55,9 @@ pub(crate) struct RestoreArgs {
     /// Only check that the files are complete and intact, without contacting a cluster.
     #[arg(long)]
     pub(crate) verify: bool,
+    /// Restore no API keys, revocations, grants or Redis rules.
+    #[arg(long)]
+    pub(crate) skip_access_rules: bool,
     /// The encryption key file, the region to restore into, and the request timeout.
     #[command(flatten)]
     pub(crate) transfer_options: ExportImportArgs,

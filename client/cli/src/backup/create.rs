@@ -9,6 +9,7 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::{Output, Table};
 
+use super::access_rules;
 use super::cluster_info::ClusterInfo;
 use super::manifest::{BackupManifest, ManifestEntry, file_checksum};
 use super::retention::delete_expired_backups;
@@ -51,12 +52,13 @@ pub(crate) async fn create_backup(
             finished_at_ms: host::now_unix_ms(),
             logouts_included_until_ms_by_region: cutoffs_ms,
             files,
+            access_rules: access_rules::export(&client, &key, output).await?,
             scope,
         };
         manifest.write_signed(dir, &key)?;
         Ok(manifest)
     };
-    let (location, manifest) =
+    let (location, mut manifest) =
         parent.add_backup(&format_file_timestamp(began_at_ms), output, write_files).await?;
     print_backup_summary(&manifest, &location, output);
 
@@ -67,8 +69,10 @@ pub(crate) async fn create_backup(
     let deleted = delete_expired_backups(&parent, &manifest, &args, &key, output)
         .await
         .map_err(|error| CliError::Other(format!("saved {location}, but retention failed: {error}")))?;
+    let has_access_rules = manifest.access_rules.take().is_some();
     output.print_json(&json!({
         "dir": location.to_string(), "backup": manifest, "reported": reported.is_ok(), "deleted": deleted,
+        "has_access_rules": has_access_rules,
     }));
     Ok(())
 }

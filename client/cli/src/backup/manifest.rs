@@ -12,7 +12,8 @@ use sojourn_toolkit::error::CliError;
 use crate::export::ExportEncryptionKey;
 
 pub(super) const MANIFEST_FILE_NAME: &str = "manifest.json";
-const MANIFEST_FORMAT_VERSION: u32 = 1;
+/// Version 2 adds access rules. A manifest without them has version 1, which older releases can restore.
+const MANIFEST_FORMAT_VERSION: u32 = 2;
 
 /// Describes a backup: the cluster that it came from, when it was taken, and its files.
 #[derive(Deserialize, Serialize)]
@@ -27,6 +28,9 @@ pub(super) struct BackupManifest {
     #[serde(rename = "logouts_until_ms")]
     pub(super) logouts_included_until_ms_by_region: BTreeMap<String, Option<u64>>,
     pub(super) files: Vec<ManifestEntry>,
+    /// The encrypted access rules, in Base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) access_rules: Option<String>,
     /// `None` if an older release created the backup. It is stored in [`SignedManifest::scope`].
     #[serde(skip)]
     pub(super) scope: Option<BackupScope>,
@@ -44,7 +48,7 @@ pub(super) struct BackupScope {
 pub(super) enum ManifestError {
     #[error("{0}")]
     Malformed(#[from] serde_json::Error),
-    #[error("unsupported manifest version {0}; this release reads version {MANIFEST_FORMAT_VERSION}")]
+    #[error("unsupported manifest version {0}; this release reads up to version {MANIFEST_FORMAT_VERSION}")]
     UnsupportedVersion(u32),
     #[error("the manifest was modified, or the backup was created with another key file")]
     WrongMac,
@@ -85,7 +89,7 @@ impl BackupManifest {
         let path = dir.join(MANIFEST_FILE_NAME);
         let write = || {
             let signed = SignedManifest {
-                version: MANIFEST_FORMAT_VERSION,
+                version: if self.access_rules.is_some() { MANIFEST_FORMAT_VERSION } else { 1 },
                 manifest: self,
                 mac: compute_mac(self, key)?.to_string(),
                 scope: self.scope.clone(),
@@ -102,7 +106,7 @@ impl BackupManifest {
     pub(super) fn parse(text: &str, key: &ExportEncryptionKey) -> Result<Self, ManifestError> {
         // Parse the body as untyped JSON first, so that a newer format is reported as an unsupported version.
         let signed: SignedManifest<serde_json::Value> = serde_json::from_str(text)?;
-        if signed.version != MANIFEST_FORMAT_VERSION {
+        if !(1..=MANIFEST_FORMAT_VERSION).contains(&signed.version) {
             return Err(ManifestError::UnsupportedVersion(signed.version));
         }
         let manifest = Self { scope: signed.scope, ..Self::deserialize(signed.manifest)? };

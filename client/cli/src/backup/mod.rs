@@ -2,6 +2,7 @@
 //!
 //! Both commands work on local files. Only `store` knows whether the backups are kept in a directory or in a bucket.
 
+mod access_rules;
 mod cluster_info;
 mod create;
 mod manifest;

@@ -9,6 +9,7 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::{Output, Table};
 
+use super::access_rules;
 use super::sources::{RestoreSource, find_restore_sources};
 use super::store::Location;
 use crate::args::RestoreArgs;
@@ -30,13 +31,19 @@ pub(crate) async fn restore_backups(
         backups.extend(find_restore_sources(Location::parse(path)?, &key, output).await?);
     }
     backups.sort_by_key(|source| Reverse(source.export_started_at_ms));
-    let summary = print_restore_sources(&backups, output);
+    let mut summary = print_restore_sources(&backups, output);
     if args.verify {
         output.print_line("all files are intact; nothing was restored");
         output.print_json(&summary);
         return Ok(());
     }
     let client = args.transfer_options.region_and_timeout.connect(&resolve_target()?).await?;
+    // The rules go first, so that a revoked key in a keys file never reaches a restored session.
+    if !args.skip_access_rules {
+        let snapshots = backups.iter().filter_map(|source| source.access_rules.as_ref());
+        let counts = access_rules::import(&client, snapshots, output).await?;
+        summary["access_rules"] = json!({ "merged": counts.merged, "too_old": counts.too_old });
+    }
     // Import all sources together, so that the logouts in a newer backup are applied before the sessions in
     // an older one.
     let files: Vec<_> = backups.iter_mut().flat_map(|source| source.files.drain(..)).collect();

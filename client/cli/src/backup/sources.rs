@@ -2,10 +2,12 @@
 
 use std::path::Path;
 
+use sojourn_client::access_types::AccessRulesSnapshot;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 use sojourn_toolkit::progress::ProgressSpinner;
 
+use super::access_rules;
 use super::manifest::{BackupManifest, MANIFEST_FILE_NAME, file_checksum};
 use super::store::{LocalCopy, Location};
 use crate::export::{ExportEncryptionKey, VerifiedExportFile};
@@ -18,6 +20,7 @@ pub(super) struct RestoreSource {
     /// if unknown.
     pub(super) includes_all_logouts_until_ms: Option<u64>,
     pub(super) files: Vec<VerifiedExportFile>,
+    pub(super) access_rules: Option<AccessRulesSnapshot>,
     /// Keeps downloaded files until they are imported.
     _copies: Vec<LocalCopy>,
 }
@@ -75,6 +78,7 @@ async fn verify_export_file(
         export_started_at_ms: file.header.began_at_ms,
         includes_all_logouts_until_ms: None,
         files: vec![file],
+        access_rules: None,
         _copies: vec![copy],
     })
 }
@@ -90,6 +94,10 @@ async fn verify_backup(
         CliError::from_io_error(format!("cannot read {manifest_file}"), std::io::ErrorKind::NotFound.into())
     })?;
     let manifest = BackupManifest::parse(&text, key).map_err(|error| unusable(error.to_string()))?;
+    let decrypt = |text| {
+        access_rules::decrypt(text, key).ok_or_else(|| unusable("its access rules are corrupt".into()))
+    };
+    let access_rules = manifest.access_rules.as_deref().map(decrypt).transpose()?;
     let mut files = Vec::new();
     let mut copies = Vec::new();
     for entry in &manifest.files {
@@ -106,6 +114,7 @@ async fn verify_backup(
         export_started_at_ms: manifest.began_at_ms,
         includes_all_logouts_until_ms: manifest.includes_all_logouts_until_ms(),
         files,
+        access_rules,
         _copies: copies,
     })
 }

@@ -8,7 +8,7 @@
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 use super::error::ExportFileError;
-use super::key::ExportEncryptionKey;
+use super::key::{ExportEncryptionKey, generate_32_random_bytes};
 
 const ENCRYPTION_KEY_DERIVATION_CONTEXT: &[u8] = b"sojourn 2026-11 export file seal v1";
 const KEY_CHECK_DERIVATION_CONTEXT: &[u8] = b"sojourn 2026-11 export file key check v1";
@@ -35,6 +35,19 @@ fn derive_subkey(key: &ExportEncryptionKey, context: &[u8], salt: &[u8]) -> [u8;
     let mut hasher = blake3::Hasher::new_keyed(&key.0);
     hasher.update(context).update(&[0]).update(salt);
     hasher.finalize().into()
+}
+
+impl ExportEncryptionKey {
+    /// Encrypts a value that is stored outside an export file, as a salt followed by one chunk.
+    pub(crate) fn encrypt_value(&self, value: Vec<u8>) -> Result<Vec<u8>, ExportFileError> {
+        let salt = generate_32_random_bytes();
+        Ok([&salt[..], &ChunkCipher::new(self, &salt, &[])?.encrypt(value, true)?].concat())
+    }
+
+    pub(crate) fn decrypt_value(&self, encrypted: &[u8]) -> Result<Vec<u8>, ExportFileError> {
+        let (salt, chunk) = encrypted.split_first_chunk::<32>().ok_or(ExportFileError::Truncated)?;
+        ChunkCipher::new(self, salt, &[])?.decrypt(chunk.to_vec(), true)
+    }
 }
 
 impl ChunkCipher {
