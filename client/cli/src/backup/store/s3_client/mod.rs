@@ -1,6 +1,5 @@
 //! Builds the S3 client from the `AWS_*` variables, on the HTTP and cryptography libraries that Sojourn already uses.
 
-mod hashing;
 mod transport;
 
 use std::path::Path;
@@ -42,7 +41,6 @@ pub(super) fn from_environment(bucket: &str) -> Result<AmazonS3, CliError> {
     builder
         .with_bucket_name(bucket)
         .with_retry(RETRIES)
-        .with_crypto_provider(Arc::new(hashing::Ring))
         .with_http_connector(transport::Connector(tls_config()?))
         .build()
         .map_err(|error| CliError::Usage(format!("the AWS_* variables are invalid: {error}")))
