@@ -17,6 +17,8 @@ spec:
         - name: SOJOURN_API_KEY
           valueFrom:
             secretKeyRef: {name: sojourn-client-shop, key: api-key}
+      resources:
+        requests: {cpu: 300m}
       volumeMounts:
         - {name: sojourn, mountPath: /run/sojourn, readOnly: true}
   volumes:

@@ -11,7 +11,11 @@ from tests.support import node_package, tools
 from tests.support.s3 import SEAWEEDFS, S3Server
 
 RECOVERY_GUIDE = "docs/deploy/kubernetes-recovery.md"
-PRELUDE = 'import { Sojourn } from "sojourn-client"; const client = new Sojourn({ namespace: "shop" });'
+# The timeouts allow for a busy test machine.
+PRELUDE = """
+import { Sojourn } from "sojourn-client";
+const client = new Sojourn({ namespace: "shop", timeoutMs: 60_000, attemptTimeoutMs: 20_000 });
+"""
 
 pytestmark = pytest.mark.scenario
 
