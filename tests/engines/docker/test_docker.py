@@ -280,7 +280,8 @@ def test_data_credentials_and_revocations_outlive_the_containers(host, http_port
     host.wait_for_output("redis-cli -p 6383 GET failover", "partitioned")
     host.wait_for_output(READY_NODES, "9")
     assert host.run(f"redis-cli -p 6383 EXISTS {SESSION}") == "0"
-    assert [http_port(port).call("Create")[0] for port in HTTP_PORTS] == [401] * 3
+    for port in HTTP_PORTS:
+        http_port(port).wait_for_status(401)
     assert "application" not in host.run(f"{api_key} list")
     assert "could not resolve" not in host.run("docker compose logs haproxy"), "HAProxy started before the nodes"
     host.run("docker compose down --volumes --timeout 0")
@@ -318,4 +319,15 @@ def test_upgrade_opens_no_port_until_the_operator_asks(host, http_port, previous
     opened = [after - known for after, known in zip(host.listeners(*containers), before, strict=True)]
     assert opened[:2] == [{f"127.0.0.1:{port}" for port in HTTP_PORTS}, {"0.0.0.0:7301"}]
     assert host.run("redis-cli -p 6382 GET before") == "upgrade"
+
+
+def test_first_key_stays_revoked_although_the_file_lists_it(host, http_port, previous_checkout):
+    """Continues with the upgraded cluster."""
+    host.wait_for_output(f"docker compose run --rm {READY_NODES}", "9")
+    host.run(f"docker compose run --rm sojourn api-key revoke {http_port(7301).key_id}")
+    for port in HTTP_PORTS:
+        http_port(port).wait_for_status(401)
+    host.run("docker compose up --detach --wait --force-recreate")
+    for port in HTTP_PORTS:
+        http_port(port).wait_for_status(401)
     host.run("docker compose down --volumes --timeout 0")

@@ -290,6 +290,16 @@ def test_node_is_added(sandbox, machines):
     assert machine.http_port().call("Create")[0] == 200
 
 
+def test_first_key_stays_revoked_although_the_files_list_it(sandbox, machines, nodes):
+    added = machines["eu-2"]
+    key_id = added.http_port().key_id
+    sandbox.shell(f"sojourn api-key revoke {key_id}")
+    for machine in [*nodes, added]:
+        machine.http_port().wait_for_status(401)
+    added.run(f"grep {key_id} /etc/sojourn/api-keys.toml\n{block('restart')}")
+    assert added.http_port().call("Create")[0] == 401
+
+
 def test_root_recovers_from_a_lost_majority(machines):
     survivor = machines["ap-1"]
     lost = [machines[name] for name in ("eu-1", "us-1", "eu-2")]
