@@ -216,8 +216,13 @@ impl AccessControl {
     ///
     /// # Errors
     /// Fails with `NOT_GRANTED` if the client has no grants, or if the method requires the `operate` role and
-    /// the client lacks it.
+    /// the client lacks it. A node that has no copy of the cluster's rules rejects changes with `NOT_READY`.
     pub fn check_method_access(&self, identity: &PeerIdentity, path: &str) -> Result<(), Failure> {
+        if matches!(identity, PeerIdentity::Client { .. })
+            && matches!(short_method_name(path), "ChangeNodes" | "SetLogFilter")
+        {
+            self.require_any_cluster_rules()?;
+        }
         let (PeerIdentity::Client { name }, Some(grants)) = (identity, self.grants()) else {
             return Ok(());
         };

@@ -121,6 +121,14 @@ impl AccessControl {
         record.has_caught_up.load(SeqCst)
     }
 
+    /// Operators must be able to repair a node that is catching up, so its stored rules are enough for them. A joining or
+    /// drained node has none until it reaches a peer.
+    pub(super) fn require_any_cluster_rules(&self) -> Result<(), Failure> {
+        let stores_rules =
+            self.rules_record.get().is_none_or(|record| record.coordinator.serves_global_partition());
+        if stores_rules { Ok(()) } else { self.require_cluster_rules() }
+    }
+
     /// A node that is catching up would otherwise admit a revoked client, and then forward its request or let it wait.
     pub(super) fn require_cluster_rules(&self) -> Result<(), Failure> {
         let Some(record) = self.rules_record.get().filter(|_| !self.has_cluster_rules()) else {

@@ -23,8 +23,7 @@ impl RequestCoordinator {
             return Err(Failure::new(Reason::NotReady, "this node is joining the cluster or is drained"));
         }
         self.require_caught_up().await?;
-        let Some(stored) = self.principals_and_policies.load_record(key).await? else { return Ok(None) };
-        let record = Session::decode(&stored.state, &self.decode_limits)?;
+        let Some(record) = self.load_global_record(key).await? else { return Ok(None) };
         if record.complete { Ok(Some(record)) } else { Err(SessionCommandError::Partial.into()) }
     }
 

@@ -18,15 +18,14 @@ use self::entry::Kind;
 pub use self::entry::RedisRule;
 pub(crate) use self::entry::{Entry, Rule};
 
-const ACTIVE_KEYS_MAX: usize = 2_000;
+const ACTIVE_KEYS_MAX: usize = 1_000;
 const CLIENTS_MAX: usize = 1_000;
 const REDIS_RULES_MAX: usize = 256;
 /// How many revoked or expired keys, reset clients and removed rules are remembered, for lists and restores.
-const ENDED_SUBJECTS_MAX: usize = 1_000;
-/// Only revocations may take the entries beyond this size.
-const BYTES_MAX: usize = 1 << 20;
-/// Half of the largest record, which leaves room for its metadata and for concurrent changes.
-const BYTES_WITH_REVOCATIONS_MAX: usize = 2 << 20;
+const ENDED_SUBJECTS_MAX: usize = 500;
+/// The size limit of the revocations, and separately of all other entries, which therefore never block a revocation. It is
+/// an eighth of the largest record, because partitioned regions can each reach it.
+const BYTES_MAX: usize = 512 << 10;
 
 /// The entries of each subject, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -67,8 +66,14 @@ impl ClusterRules {
     }
 
     /// Merges a backup. A subject that has changed here since then stays as it is, except for a key's revocation. The
-    /// backup's later changes count as concurrent, because they may not have seen a revocation.
-    pub(crate) fn restore(&mut self, backup: &Self, exported_at_ms: u64) -> RestoreCounts {
+    /// backup's later changes count as concurrent, because they may not have seen a revocation. If the backup predates the record, whose
+    /// creation time is `created_at_ms`, they replace what an older backup has restored.
+    pub(crate) fn restore(
+        &mut self,
+        backup: &Self,
+        exported_at_ms: u64,
+        created_at_ms: u64,
+    ) -> RestoreCounts {
         let is_too_old = self.horizon_ms() >= Some(exported_at_ms);
         let mut counts = RestoreCounts::default();
         for (subject, restored) in &backup.0 {
@@ -81,6 +86,12 @@ impl ClusterRules {
             }
             let entries = self.0.entry(subject.clone()).or_default();
             let newest_ms = |entries: &BTreeSet<Entry>| entries.last().map(|entry| entry.at_ms);
+            if subject.0 != Kind::Key
+                && exported_at_ms < created_at_ms
+                && newest_ms(restored) > newest_ms(entries)
+            {
+                entries.clear();
+            }
             if subject.0 == Kind::Key || newest_ms(restored) >= newest_ms(entries) {
                 for entry in restored {
                     counts.merged += u32::from(entries.insert(entry.clone()));
@@ -113,7 +124,7 @@ impl ClusterRules {
     }
 
     /// Rejects growth beyond a limit. Concurrent changes can exceed one, so shrinking is always allowed.
-    pub(crate) fn check_limits(&self, before: &Self, only_revokes: bool, now_ms: u64) -> Result<(), Failure> {
+    pub(crate) fn check_limits(&self, before: &Self, now_ms: u64) -> Result<(), Failure> {
         let check = |what: &str, limit: usize, measure: &dyn Fn(&Self) -> usize| {
             let actual = measure(self);
             if actual <= limit || actual <= measure(before) {
@@ -127,10 +138,14 @@ impl ClusterRules {
         check("active API keys", ACTIVE_KEYS_MAX, &|rules| rules.count_active(Kind::Key, now_ms))?;
         check("clients with grants", CLIENTS_MAX, &|rules| rules.count_active(Kind::Client, now_ms))?;
         check("Redis rules", REDIS_RULES_MAX, &|rules| rules.count_active(Kind::Prefix, now_ms))?;
-        let bytes_max = if only_revokes { BYTES_WITH_REVOCATIONS_MAX } else { BYTES_MAX };
-        check("bytes of access rules", bytes_max, &|rules| {
-            rules.entries().map(|entry| entry.encode().len()).sum()
+        check("bytes of revocations", BYTES_MAX, &|rules| rules.size(Rule::only_revokes))?;
+        check("bytes of access rules", BYTES_MAX, &|rules| {
+            rules.size(|rule| !rule.only_revokes() && *rule != Rule::Horizon)
         })
+    }
+
+    fn size(&self, is_counted: fn(&Rule) -> bool) -> usize {
+        self.entries().filter(|entry| is_counted(&entry.rule)).map(|entry| entry.encode().len()).sum()
     }
 
     fn count_active(&self, kind: Kind, now_ms: u64) -> usize {

@@ -35,7 +35,7 @@ fn rotation_never_fills_the_record_and_old_backups_revive_nothing() {
     rules.apply("leaked", key(None), 1);
     let backup = rules.clone();
     rules.apply("leaked", Rule::Revocation, 3);
-    assert_eq!(rules.restore(&backup, 2), RestoreCounts::default());
+    assert_eq!(rules.restore(&backup, 2, 0), RestoreCounts::default());
     for number in 10..=100_000_u64 {
         rules.apply(&number.to_string(), key((number % 2 == 0).then_some(number)), number);
         if number % 2 == 1 {
@@ -47,7 +47,7 @@ fn rotation_never_fills_the_record_and_old_backups_revive_nothing() {
     }
     assert_eq!(rules.0.len(), ENDED_SUBJECTS_MAX + 2);
     assert!(rules.entries().any(|entry| entry.name == "in-a-file"));
-    assert_eq!(rules.restore(&backup, 2), RestoreCounts { merged: 0, too_old: 1 });
+    assert_eq!(rules.restore(&backup, 2, 0), RestoreCounts { merged: 0, too_old: 1 });
 }
 
 #[test]
@@ -57,11 +57,13 @@ fn full_rules_reject_a_key_but_accept_revocations() {
         full.apply(&number.to_string(), key(None), 1);
         full.apply(&(number % CLIENTS_MAX).to_string(), app_grant(), 1);
     }
-    assert!(full.check_limits(&ClusterRules::default(), false, 2).is_ok());
+    assert!(full.check_limits(&ClusterRules::default(), 2).is_ok());
+    // Partitioned regions can together exceed the size limit.
+    full.apply(&"x".repeat(3 * BYTES_MAX), app_grant(), 1);
     for rule in [key(None), app_grant(), Rule::Revocation, Rule::Grants(Some([].into()))] {
         let mut changed = full.clone();
         let only_revokes = changed.apply("new", rule, 2).rule.only_revokes();
-        assert_eq!(changed.check_limits(&full, only_revokes, 2).is_ok(), only_revokes);
+        assert_eq!(changed.check_limits(&full, 2).is_ok(), only_revokes);
     }
 }
 
@@ -71,7 +73,7 @@ fn restore_keeps_a_later_change_even_if_its_clock_was_behind() {
     rules.apply("shop", Rule::Grants(Some([].into())), 100);
     let backup = rules.clone();
     let later = rules.apply("shop", app_grant(), 50);
-    rules.restore(&backup, 101);
+    rules.restore(&backup, 101, 0);
     assert!(rules.entries().eq([&later]));
 }
 
@@ -85,5 +87,17 @@ fn strictest_concurrent_logout_rule_wins_in_either_order() {
         let expected = RedisRule { after_delete: pair[1], ..lax.clone() };
         assert_eq!(lax.merge(&strict), expected);
         assert_eq!(strict.merge(&lax), expected);
+    }
+}
+
+#[test]
+fn newer_backup_replaces_restored_grants_but_not_a_local_revocation() {
+    for (created_at_ms, entry_count) in [(30, 1), (5, 2)] {
+        let mut rules = ClusterRules::default();
+        rules.apply("shop", Rule::Grants(Some([].into())), 10);
+        let mut backup = ClusterRules::default();
+        backup.apply("shop", app_grant(), 20);
+        rules.restore(&backup, 21, created_at_ms);
+        assert_eq!(rules.entries().count(), entry_count);
     }
 }

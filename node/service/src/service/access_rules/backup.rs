@@ -56,7 +56,9 @@ impl AccessRuleService {
             let _lock = self.change_lock.lock().await;
             let before = self.read_rules().await?;
             let mut rules = before.clone();
-            let counts = rules.restore(&entries.into_iter().collect(), exported_at_ms);
+            let record = coordinator.read_access_record(self.rules_key).await?;
+            let created_at_ms = record.map_or(0, |record| record.birth.created.wall_ms());
+            let counts = rules.restore(&entries.into_iter().collect(), exported_at_ms, created_at_ms);
             let write = match counts.merged {
                 0 => None,
                 _ => Some((self.write_rules(&before, rules, None, deadline).await?, deadline)),

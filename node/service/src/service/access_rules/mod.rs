@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use sojourn_base::security::identity::is_valid_name;
 use sojourn_base::status::Failure;
-use sojourn_model::session::Key;
+use sojourn_model::session::{Key, Partition};
 use sojourn_proto::access::v1 as pb;
 use sojourn_proto::session::v1::RegionReceipt;
 use sojourn_storage::engine::CommittedWrite;
@@ -24,6 +24,9 @@ use crate::access::permissions::WILDCARD;
 use crate::access::{AccessControl, Role};
 use crate::audit::AuditEntry;
 use crate::coordinator::Deadline;
+
+/// The replication lag up to which a node counts as connected.
+const CONNECTED_LAG_MAX: Duration = Duration::from_secs(3);
 
 /// Unstable. Serves the requests of `sojourn.access.v1.AccessService`.
 #[doc(hidden)]
@@ -120,6 +123,15 @@ impl AccessRuleService {
         Ok(pb::ChangeResponse { regions: regions.collect(), awaits_upgrade })
     }
 
+    fn is_up_to_date_with_all_nodes(&self) -> bool {
+        let coordinator = &self.service.coordinator;
+        let now = coordinator.env.clock.monotonic();
+        let regions = self.service.replication.fresh_as_of(Partition::global(coordinator.partition_count));
+        regions
+            .values()
+            .all(|as_of| as_of.is_some_and(|as_of| now.saturating_sub(as_of) <= CONNECTED_LAG_MAX))
+    }
+
     async fn write_rules(
         &self,
         before: &ClusterRules,
@@ -129,8 +141,11 @@ impl AccessRuleService {
     ) -> Result<CommittedWrite, Failure> {
         let coordinator = &self.service.coordinator;
         let now_ms = coordinator.engine.trusted_wall_ms()?;
-        rules.drop_oldest_ended(now_ms);
-        rules.check_limits(before, requested.is_some_and(|entry| entry.rule.only_revokes()), now_ms)?;
+        // An unreachable node may have added a key again, in a retry or a restore. Its revocation must outlast that write.
+        if self.is_up_to_date_with_all_nodes() {
+            rules.drop_oldest_ended(now_ms);
+        }
+        rules.check_limits(before, now_ms)?;
         coordinator
             .write_access_record(self.rules_key, rules.changes_since(before, requested), deadline)
             .await
