@@ -1,7 +1,12 @@
 //! Client methods for the access service, which manages the cluster's API keys, grants and Redis rules.
 
+use std::time::Duration;
+
+use futures::stream::{FuturesUnordered, StreamExt};
 use sojourn_proto::access::v1 as pb;
 use sojourn_proto::access::v1::access_service_client::AccessServiceClient;
+use sojourn_proto::cluster::v1::GetLayoutRequest;
+use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
@@ -22,6 +27,27 @@ fn skip_older_node(status: Status) -> Status {
     )
 }
 
+impl Client {
+    /// Starts with a local node that has just responded. A change gives its node the whole timeout to wait for other
+    /// regions, so a frozen node would leave no time for another attempt.
+    async fn access_service_clients(&self) -> Vec<AccessServiceClient<Channel>> {
+        let (mut channels, local_count) = self.inner.all_channels();
+        let mut probes = FuturesUnordered::new();
+        for (index, channel) in channels.iter().take(local_count).enumerate() {
+            let mut node = ClusterServiceClient::new(channel.clone());
+            probes.push(async move { node.get_layout(GetLayoutRequest {}).await.is_ok().then_some(index) });
+        }
+        let timeout = Duration::from_millis((self.inner.config.request_timeout_ms / 4).into());
+        while let Ok(Some(responder)) = tokio::time::timeout(timeout, probes.next()).await {
+            if let Some(index) = responder {
+                channels.swap(0, index);
+                break;
+            }
+        }
+        channels.into_iter().map(AccessServiceClient::new).collect()
+    }
+}
+
 /// Generates the methods. All are idempotent, so they can fail over to another node.
 macro_rules! methods {
     ($($(#[$doc:meta])* $method:ident: $request:ident -> $response:ident;)*) => {
@@ -35,7 +61,8 @@ macro_rules! methods {
                     node.$method(request).await.map_err(skip_older_node)
                 };
                 let settings = self.request_settings(None, true);
-                self.send_unary_with_failover(self.inner.access_service_clients(), request, settings, rpc).await
+                let nodes = self.access_service_clients().await;
+                self.send_unary_with_failover(nodes, request, settings, rpc).await
             }
         )*}
     };

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use sojourn_proto::access::v1::access_service_client::AccessServiceClient;
+
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
 use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
 use sojourn_proto::session::PINNED_IDEMPOTENCY_KEY_PREFIX;
@@ -380,8 +380,9 @@ impl ClientInner {
         self.channels_by_preference(RouteTarget::AnyNode).into_iter().map(client).collect()
     }
 
-    pub(crate) fn access_service_clients(&self) -> Vec<AccessServiceClient<Channel>> {
-        self.channels_by_preference(RouteTarget::AnyNode).into_iter().map(AccessServiceClient::new).collect()
+    /// Returns a channel to each node, and how many of the first ones are in the preferred region.
+    pub(crate) fn all_channels(&self) -> (Vec<Channel>, usize) {
+        (self.channels_by_preference(RouteTarget::AnyNode), self.routes().table.local_node_count())
     }
 
     /// Returns a channel to each node for unary requests, in the order in which a request for `target` should
