@@ -2,7 +2,7 @@
 //! Publishes the settings that are in effect, and the files that failed to load.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,6 +62,20 @@ fn hash_files<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> blake3::Hash 
         hasher.update(&[u8::from(content.is_ok())]).update(content.as_ref().map_or(&[], |content| content));
     }
     hasher.finalize()
+}
+
+/// Keeps a reload from replacing a working certificate with one that every client would reject.
+fn check_validity_period(path: &Path, now_ms: u64) -> Result<(), BoxError> {
+    let chain = sojourn_files::pem::parse_certificates(&sojourn_files::text::read_pem(path)?)?;
+    let (_, leaf) = x509_parser::parse_x509_certificate(chain.first().ok_or("the file has no certificate")?)?;
+    let validity = leaf.validity();
+    if (validity.not_before.timestamp()..validity.not_after.timestamp())
+        .contains(&i64::try_from(now_ms / 1_000)?)
+    {
+        return Ok(());
+    }
+    Err(format!("the certificate is valid only from {} to {}", validity.not_before, validity.not_after)
+        .into())
 }
 
 /// The background task that reloads certificates, access grants and passwords when their files change.
@@ -137,9 +151,19 @@ impl CredentialReloader {
             self.reload_api_keys()
         });
         let has_changed = current.http_certificate_hash != loaded.http_certificate_hash;
-        self.reload_certificate("http.cert_file", has_changed, self.http_certificate.as_deref());
+        self.reload_certificate(
+            "http.cert_file",
+            &self.config.http.cert_file,
+            has_changed,
+            self.http_certificate.as_deref(),
+        );
         let has_changed = current.operations_certificate_hash != loaded.operations_certificate_hash;
-        self.reload_certificate("api.health_cert_file", has_changed, self.operations_certificate.as_deref());
+        self.reload_certificate(
+            "api.health_cert_file",
+            &self.extensions.api.health_cert_file,
+            has_changed,
+            self.operations_certificate.as_deref(),
+        );
         self.password_stores().for_each(|passwords| passwords.reload());
     }
 
@@ -192,7 +216,13 @@ impl CredentialReloader {
         Ok(())
     }
 
-    fn reload_certificate(&self, setting: &str, has_changed: bool, certificate: Option<&ServerCertificate>) {
+    fn reload_certificate(
+        &self,
+        setting: &str,
+        path: &Path,
+        has_changed: bool,
+        certificate: Option<&ServerCertificate>,
+    ) {
         let Some(certificate) = certificate else { return };
         self.reload(setting, has_changed, || {
             certificate.reload()?;

@@ -115,6 +115,10 @@ def test_own_certificate_is_checked_and_reloaded(cluster, tmp_path):
     wait_until("the failure clears", lambda: not reports_failure())
     assert presents(node, certificate)
 
+    certificate.write_text(run("openssl", "x509", "-in", certificate, "-key", tmp_path / "own.key", "-days", "0"))
+    node.process.send_signal(signal.SIGHUP)
+    wait_until("doctor reports the expired certificate", reports_failure)
+
 
 def test_stalled_handshakes_are_evicted(cluster, stack):
     node = start(cluster, "api.health_tls = true\napi.http_connections_max = 4\ntransport.handshake_timeout_ms = '5m'")
