@@ -110,3 +110,16 @@ def test_session_that_expired_since_the_backup_displaces_no_other(sites, tmp_pat
         wait_until("the session has expired", lambda: time.time() > expiry)
         site.restore(tmp_path)
         assert site.devices("ada") == ["new", "old"]
+
+
+def test_logout_in_the_backup_ends_a_stale_save_but_no_reusable_key(sites, tmp_path):
+    keys = ["sess:" + "a" * 32, "lock"]
+    saves = [["SET", key, "{}", "EX", 600] for key in keys]
+    with sites.start() as site, site.nodes[0].connect() as redis:
+        redis.pipeline([*saves, ["DEL", *keys]])
+        site.backup(tmp_path)
+    with sites.start() as site, site.nodes[0].connect() as redis:
+        redis.pipeline(saves)
+        site.restore(tmp_path)
+        redis(*saves[0])
+        assert redis("MGET", *keys) == [None, b"{}"]

@@ -34,7 +34,7 @@ impl RequestCoordinator {
     }
 
     /// Ends a session permanently. `record` is its state, if this node could get it.
-    pub(in crate::coordinator) async fn end_session_by_key(
+    pub(crate) async fn end_session_by_key(
         &self,
         name: PrincipalName<'_>,
         key: Key,

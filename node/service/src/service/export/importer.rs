@@ -2,14 +2,18 @@
 
 use sojourn_base::status::{Failure, REVOKE_REASON_METADATA_KEY, REVOKE_REASON_NAMESPACE_LOGOUT, Reason};
 use sojourn_model::command::Command;
-use sojourn_model::session::{Key, LiveSessionBody, Session, SessionIdSecretHash};
+use sojourn_model::session::{
+    Key, LiveSessionBody, RedisKeyGeneration, Session, SessionIdSecretHash, SessionState, SessionView,
+};
 use sojourn_model::step::WriteFormat;
 use sojourn_proto::export::v1 as pb;
 
 use super::tag::RecordAuthenticator;
-use crate::coordinator::{Deadline, DenialReason, RequestedSession, ResolvedWriteOptions, check_namespace};
+use crate::coordinator::{
+    Deadline, DenialReason, PrincipalName, RequestedSession, ResolvedWriteOptions, check_namespace,
+};
 use crate::service::SessionRequestService;
-use crate::service::keys::shards;
+use crate::service::keys::{NEVER_RULE_CODE, shards};
 
 /// The maximum number of records in one import request.
 const RECORDS_PER_IMPORT_REQUEST_MAX: usize = 1_024;
@@ -86,7 +90,7 @@ impl SessionRequestService {
         };
         self.require_local_partition(target.partition)?;
         let mut options = ResolvedWriteOptions::default();
-        if session.birth.redis_key_generation != sojourn_model::session::RedisKeyGeneration::NONE {
+        if session.birth.redis_key_generation != RedisKeyGeneration::NONE {
             options.session_limits = Some(self.redis_key_service().prepare_key_import(deadline).await?);
             if session.body().is_some_and(shards::needs_format_10) {
                 self.coordinator.require_format_10("importing a sorted set or a large set")?;
@@ -100,6 +104,10 @@ impl SessionRequestService {
                 "these records require data format 8; upgrade all nodes and make sure that they are running";
             return Err(Failure::new(Reason::NotYet, message));
         }
+        let logout_reason = match &session.root {
+            SessionState::Revoked(revocation) => Some(revocation.reason.clone()),
+            SessionState::Live(_) => None,
+        };
         let result = if u32::from(target.partition.0) == self.coordinator.partition_count {
             let is_foreign = instance_ids.exporting_cluster != instance_ids.importing_cluster;
             self.coordinator.import_global_record(key, session, is_foreign, deadline).await
@@ -121,7 +129,12 @@ impl SessionRequestService {
                         u64::from(reason == Some(REVOKE_REASON_NAMESPACE_LOGOUT));
                 }
                 Reason::SessionNotFound => response.expired += 1,
-                Reason::SessionExists => response.conflicting += 1,
+                Reason::SessionExists => match logout_reason {
+                    Some(reason) if self.end_recreated_session(key, &reason, deadline).await? => {
+                        response.tombstones += 1
+                    }
+                    _ => response.conflicting += 1,
+                },
                 Reason::InvalidField | Reason::LimitExceeded => response.refused += 1,
                 // The failure is not caused by this record. Fail the request, so that the client retries the
                 // whole batch.
@@ -129,6 +142,26 @@ impl SessionRequestService {
             },
         }
         Ok(())
+    }
+
+    /// Applies a backup's logout to a session that this cluster has created under the same ID, by a stale save or an
+    /// adoption. Returns `false` for a Redis key that applications may reuse.
+    async fn end_recreated_session(
+        &self,
+        key: Key,
+        reason: &str,
+        deadline: Deadline,
+    ) -> Result<bool, Failure> {
+        let Some(record) = self.coordinator.engine.read(key).await? else { return Ok(false) };
+        let birth =
+            SessionView::open(&record.state, &self.coordinator.decode_limits)?.without_content().birth;
+        let is_final = birth.redis_key_generation == RedisKeyGeneration::NONE
+            || birth.redis_after_delete_rule_code == NEVER_RULE_CODE;
+        if is_final {
+            let name = PrincipalName { namespace: &birth.namespace, principal: "" };
+            self.coordinator.end_session_by_key(name, key, Some(&record.state), reason, deadline).await?;
+        }
+        Ok(is_final)
     }
 
     /// Increments the counter in `response` that describes an imported record's outcome: `merged`,

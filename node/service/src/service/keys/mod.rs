@@ -47,6 +47,8 @@ mod ttl_refresh;
 mod wire;
 mod write;
 
+pub(crate) use self::write::NEVER_RULE_CODE;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};

@@ -21,7 +21,7 @@ use crate::coordinator::{Deadline, RedisKeyPolicy};
 use crate::service::RequestPermit;
 
 /// The stored code of the logout rule `never`.
-const NEVER_RULE_CODE: u8 = 3;
+pub(crate) const NEVER_RULE_CODE: u8 = 3;
 
 /// Writes that have been applied on this node but not yet acknowledged. The responses to their requests must
 /// not be sent until [`RedisKeyService::wait_until_acknowledged`] returns.
