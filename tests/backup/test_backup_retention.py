@@ -25,6 +25,7 @@ def test_backup_is_kept_if_either_option_covers_it(site, location):
         backups.append(site.backup(location, *flags)["dir"])
         assert site.verified(location) == backups[-kept:], flags
     site.fails("backup", location, "--keep", 0, status=2)
+    site.fails("backup", "s3:/backups", status=2)
 
 
 def test_rebuilt_cluster_keeps_the_backups_of_its_predecessor(sites, site, location):
@@ -48,7 +49,7 @@ def test_concurrent_backups_are_all_complete(site, location):
 
 def test_only_authentic_backups_and_abandoned_leftovers_are_deleted(site, tmp_path):
     expired, renamed, modified = (Path(site.backup(tmp_path)["dir"]) for _ in range(3))
-    renamed.rename(tmp_path / "before-upgrade")
+    renamed.rename(f"{renamed}-before-upgrade")
     manifest = modified / "manifest.json"
     manifest.write_text(manifest.read_text().replace('"scope_mac": "', '"scope_mac": "0'))
     for name in ("20200101T000000Z", ".other", ".partial-abandoned", ".partial-running"):
@@ -60,3 +61,11 @@ def test_only_authentic_backups_and_abandoned_leftovers_are_deleted(site, tmp_pa
     before = set(tmp_path.iterdir())
     site.backup(tmp_path, "--keep", 1)
     assert before - set(tmp_path.iterdir()) == {expired, tmp_path / ".partial-abandoned"}
+
+
+def test_backup_is_kept_while_a_newer_one_may_lack_its_logouts(sites, binaries, tmp_path):
+    with sites.start(releases=(binaries,) * 3) as site:
+        site.log_in("ada")
+        site.nodes[2].stop()
+        site.backup(tmp_path)
+        assert site.backup(tmp_path, "--keep", 1)["deleted"] == []

@@ -50,12 +50,18 @@ pub(super) async fn delete_expired_backups(
     let mut deleted = Vec::new();
     for (began_at_ms, name) in older.into_iter().skip(args.keep.map_or(0, |count| count.get() - 1)) {
         let age = Duration::from_millis(newest.began_at_ms - began_at_ms);
-        if args.keep_for.is_none_or(|keep_for| age > keep_for) {
-            parent.delete_backup(&name).await?;
-            let location = parent.join(&name).to_string();
-            output.print_line(format!("deleted {location}"));
-            deleted.push(location);
+        if args.keep_for.is_some_and(|keep_for| age <= keep_for) {
+            continue;
         }
+        let location = parent.join(&name).to_string();
+        // During a network partition, the older backup may have been read from the other side.
+        if newest.includes_all_logouts_until_ms() < Some(began_at_ms) {
+            output.print_note(format!("kept {location}: it may have logouts that the new backup lacks"));
+            continue;
+        }
+        parent.delete_backup(&name).await?;
+        output.print_line(format!("deleted {location}"));
+        deleted.push(location);
     }
     Ok(deleted)
 }

@@ -61,6 +61,9 @@ impl Location {
                 "{scheme}:// is not supported; use a directory, or s3://BUCKET/PREFIX with the server in \
                  AWS_ENDPOINT_URL"
             ))),
+            _ if argument.to_string_lossy().starts_with("s3:") => {
+                Err(CliError::Usage("an S3 URL has the form s3://BUCKET/PREFIX".to_owned()))
+            }
             _ => Ok(Self::Local(argument.to_owned())),
         }
     }
@@ -182,9 +185,10 @@ impl std::fmt::Display for Location {
     }
 }
 
-/// Returns whether `name` starts with a time such as `20261121T210305Z`. Nothing else is ever deleted.
+/// Returns whether `name` is a time such as `20261121T210305Z`, with or without a random suffix. Nothing else is ever deleted.
 pub(super) fn is_backup_name(name: &str) -> bool {
-    let time = name.split_once('-').map_or(name, |(time, _)| time);
+    let is_random = |suffix: &str| suffix.len() == 8 && suffix.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let time = name.split_once('-').filter(|(_, suffix)| is_random(suffix)).map_or(name, |(time, _)| time);
     time.replace(|it: char| it.is_ascii_digit(), "0") == "00000000T000000Z"
 }
 
