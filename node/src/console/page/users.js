@@ -46,7 +46,12 @@ class SessionList {
 
   async endAll() {
     const progress = await post("end-all-sessions", this.name);
-    this.#watch(`Ended all sessions (${progress.sessions_ended} known here) of `, progress);
+    const hint = "No active session was found. Check the name and the namespace. Redis sessions need a readable user. ";
+    const action =
+      progress.sessions_ended === 0
+        ? [element("strong", { class: "warn" }, hint), "Recorded a logout of "]
+        : [`Ended all sessions (${progress.sessions_ended} known here) of `];
+    this.#watch(element("span", {}, ...action), progress);
   }
 
   async #watch(action, progress) {
