@@ -225,6 +225,7 @@ impl CredentialReloader {
     ) {
         let Some(certificate) = certificate else { return };
         self.reload(setting, has_changed, || {
+            check_validity_period(path, self.env.clock.wall_ms())?;
             certificate.reload()?;
             tracing::info!("reloaded {setting}; new connections will use it");
             Ok(())
