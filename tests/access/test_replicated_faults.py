@@ -72,3 +72,15 @@ def test_revocations_during_a_partition_reach_every_node(binaries, tmp_path):
         # A change that has seen the conflict resolves it.
         command(cluster, "us", "access", "set", "blog", "--grant=app:shop", "--wait=all")
         assert outcomes(cluster.nodes, blog) == {"OK"}
+
+
+def test_frozen_node_blocks_no_revocation(binaries, tmp_path):
+    with Cluster(binaries, tmp_path, eu=3) as cluster:
+        *healthy, frozen = cluster.start(SMALL).nodes
+        with frozen.frozen():
+            for node in healthy:
+                with node.connect() as redis:
+                    wait_until("the node is evicted", lambda redis=redis: redis("INCR", "writes") in range(1, 1_000))
+            for client in ("blog", "wiki", "shop"):
+                assert not command(cluster, "eu", "access", "revoke", client, timeout="1s")["receipt"]["complete"]
+            wait_until("both nodes deny the client", lambda: outcomes(healthy, cluster.api_key) == {"NOT_GRANTED"})

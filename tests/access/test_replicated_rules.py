@@ -101,7 +101,7 @@ def test_mistake_changes_nothing(cluster, words, status, message):
 
 def test_logout_of_the_internal_namespace_leaves_the_rules(cluster):
     key = change(cluster, "api-key", "create", "shop")["key"]
-    cluster.cli("namespace", "logout", "sojourn", "--yes")
+    cluster.cli("namespace", "logout", "sojourn")
     cluster.settle()
     assert outcomes(cluster.nodes, key) == {"OK"}
     change(cluster, "api-key", "revoke", key_id(key))

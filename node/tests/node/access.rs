@@ -144,7 +144,7 @@ async fn no_rpc_exposes_another_tenants_data() {
         let own_namespace_error = call_rpc(&one, path, "one").await.err().map(|status| error_reason(&status));
         assert_eq!(
             own_namespace_error.as_deref() == Some("NOT_GRANTED"),
-            *role == Role::Operate,
+            *role == Role::Operate || path.contains("/sojourn.access."),
             "{path}: {own_namespace_error:?}"
         );
     }
