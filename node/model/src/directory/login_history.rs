@@ -1,4 +1,4 @@
-//! A principal's recent logins, including those whose sessions have ended.
+//! Unstable. A principal's recent logins, including those whose sessions have ended.
 //!
 //! A session list keeps each removed entry as a CRDT tombstone, so the history needs no writes of its own.
 //!

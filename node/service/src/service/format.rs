@@ -48,7 +48,7 @@ static UPGRADES: [Upgrade; 3] = [
 ];
 
 impl super::SessionRequestService {
-    /// Returns whether `key` is one of the cluster's own records, which belong to no user's namespace.
+    /// Unstable. Returns whether `key` is one of the cluster's own records, which belong to no user's namespace.
     #[doc(hidden)]
     #[must_use]
     pub fn is_internal_record(&self, key: Key) -> bool {

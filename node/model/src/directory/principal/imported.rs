@@ -11,11 +11,11 @@ use crate::command::Changes;
 use crate::directory::SessionListEntry;
 use crate::session::{Key, Origin, Session};
 
-#[doc(hidden)]
 impl Principal {
     /// Unstable. Returns the changes that exempt this cluster's later logins from the logouts in `imported`, or
     /// `None` if there are none to exempt. `self` is this cluster's copy of that record, and `lists` are its session
     /// lists. A login within `clock_skew_ms` of the last logout is concurrent, and loses.
+    #[doc(hidden)]
     #[must_use]
     pub fn exempt_later_logins(
         &self,
@@ -41,6 +41,7 @@ impl Principal {
     }
 
     /// Unstable. Returns the sessions that another cluster added to `list`.
+    #[doc(hidden)]
     pub fn restored_sessions(list: &Session) -> impl Iterator<Item = Key> {
         logins(list, Origin::is_from_another_cluster).map(|login| login.key)
     }
