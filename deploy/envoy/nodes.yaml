@@ -39,7 +39,9 @@ static_resources:
                 "@type": type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
                 stat_prefix: http_api
                 cluster: http
-                max_connect_attempts: 3
+                # Hold the connection while the last local node is being ejected, which is asynchronous.
+                max_connect_attempts: 20
+                backoff_options: {base_interval: 0.05s, max_interval: 0.4s}
   clusters:
     - name: nodes
       # Re-resolve DNS names, because node addresses can change.
