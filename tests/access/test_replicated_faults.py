@@ -58,7 +58,8 @@ def test_revocations_during_a_partition_reach_every_node(binaries, tmp_path):
             assert "OK" not in start_and_probe(eu, binaries, revoked)
 
         wait_until("us has the revocations", lambda: outcomes(cluster.nodes[:3], revoked[-1]) == {"BAD_API_KEY"})
-        for node in (down, joining):
+        # The new node joins while the other is still down.
+        for node in (joining, down):
             assert "OK" not in start_and_probe(node, binaries, revoked), node.name
         cluster.nodes.append(joining)
         cluster.settle()
