@@ -35,6 +35,7 @@ mod target;
 pub mod tokens;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use access_rules::AccessRuleService;
 pub use batch::BatchRead;
@@ -55,7 +56,7 @@ pub use crate::access::methods::required_role;
 pub use crate::compat::service::*;
 
 use sojourn_base::security::SessionIdKeys;
-use sojourn_model::session::Key;
+use sojourn_model::session::{Key, Partition};
 use sojourn_replication::Replication;
 
 use self::keys::{RedisKeyService, RedisKeyServiceDependencies};
@@ -126,6 +127,14 @@ impl SessionRequestService {
     #[must_use]
     pub fn oidc_providers(&self) -> &Arc<ProviderStatuses> {
         &self.oidc_providers
+    }
+
+    /// Returns the regions whose writes to the global partition may be missing here for longer than `lag_max`.
+    fn lagging_regions(&self, lag_max: Duration) -> Vec<String> {
+        let now = self.coordinator.env.clock.monotonic();
+        let mut regions = self.replication.fresh_as_of(Partition::global(self.coordinator.partition_count));
+        regions.retain(|_, as_of| as_of.is_none_or(|as_of| now.saturating_sub(as_of) > lag_max));
+        regions.into_keys().collect()
     }
 
     /// Returns the cipher for session IDs that are sent between nodes.

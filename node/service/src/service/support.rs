@@ -124,7 +124,11 @@ impl SupportService {
                 }
                 namespaces.push(namespace);
             }
-            Ok(UserMatches { namespaces, is_complete, lagging_regions: self.lagging_regions() })
+            Ok(UserMatches {
+                namespaces,
+                is_complete,
+                lagging_regions: self.service.lagging_regions(LAG_MAX),
+            })
         };
         self.run(Method::new("FindUser", Role::Read), "", None, find).await
     }
@@ -252,15 +256,6 @@ impl SupportService {
             is_listed: login.is_listed,
             state,
         })
-    }
-
-    fn lagging_regions(&self) -> Vec<String> {
-        let coordinator = &self.service.coordinator;
-        let now = coordinator.env.clock.monotonic();
-        let mut regions =
-            self.service.replication.fresh_as_of(Partition::global(coordinator.partition_count));
-        regions.retain(|_, as_of| as_of.is_none_or(|as_of| now.saturating_sub(as_of) > LAG_MAX));
-        regions.into_keys().collect()
     }
 }
 

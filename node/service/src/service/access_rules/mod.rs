@@ -12,12 +12,13 @@ use std::time::Duration;
 
 use sojourn_base::security::identity::is_valid_name;
 use sojourn_base::status::Failure;
-use sojourn_model::session::{Key, Partition};
+use sojourn_model::session::Key;
 use sojourn_proto::access::v1 as pb;
 use sojourn_proto::session::v1::RegionReceipt;
 use sojourn_storage::engine::CommittedWrite;
 use tokio::sync::Mutex;
 
+use super::audit::failure_reason;
 use super::{RequestPermit, SessionRequestService};
 use crate::access::cluster_rules::{ClusterRules, Entry, Rule};
 use crate::access::permissions::WILDCARD;
@@ -103,7 +104,7 @@ impl AccessRuleService {
         let written = coordinator.run_with_priority(permit.priority(), timeout, write).await;
         // Audit before the wait, which the client may abandon.
         let audit_entry = audit_entry.map(|entry| AuditEntry { session: name.to_owned(), ..entry });
-        caller.finish_audit(audit_entry, written.as_ref().err().map(|failure| failure.reason().as_str()));
+        caller.finish_audit(audit_entry, failure_reason(&written));
         let (write, deadline) = written?;
 
         let awaits_upgrade = !coordinator.format_11.try_use();
@@ -123,15 +124,6 @@ impl AccessRuleService {
         Ok(pb::ChangeResponse { regions: regions.collect(), awaits_upgrade })
     }
 
-    fn is_up_to_date_with_all_nodes(&self) -> bool {
-        let coordinator = &self.service.coordinator;
-        let now = coordinator.env.clock.monotonic();
-        let regions = self.service.replication.fresh_as_of(Partition::global(coordinator.partition_count));
-        regions
-            .values()
-            .all(|as_of| as_of.is_some_and(|as_of| now.saturating_sub(as_of) <= CONNECTED_LAG_MAX))
-    }
-
     async fn write_rules(
         &self,
         before: &ClusterRules,
@@ -142,7 +134,7 @@ impl AccessRuleService {
         let coordinator = &self.service.coordinator;
         let now_ms = coordinator.engine.trusted_wall_ms()?;
         // An unreachable node may have added a key again, in a retry or a restore. Its revocation must outlast that write.
-        if self.is_up_to_date_with_all_nodes() {
+        if self.service.lagging_regions(CONNECTED_LAG_MAX).is_empty() {
             rules.drop_oldest_ended(now_ms);
         }
         rules.check_limits(before, now_ms)?;

@@ -20,14 +20,12 @@ use self::tag::RecordAuthenticator;
 use super::permit::end_stream_when_grant_removed;
 use super::{RequestPermit, SessionRequestService};
 use crate::access::Role;
+use crate::access::permissions::WILDCARD;
 use crate::coordinator::{Deadline, check_namespace};
 
 /// The maximum number of concurrent exports and imports on a node. The limit is low because they are rare and
 /// each one buffers records in memory.
 const CONCURRENT_EXPORTS_AND_IMPORTS_MAX: usize = 8;
-
-/// Only a grant for all namespaces matches this name.
-const ALL_NAMESPACES: &str = "*";
 
 /// Unstable. Exports and imports records, and limits how many of those requests run concurrently.
 #[doc(hidden)]
@@ -109,7 +107,7 @@ impl RecordExportService {
     pub fn backup_scope(&self, permit: &RequestPermit<'_>) -> Result<pb::GetBackupInfoResponse, Failure> {
         Ok(pb::GetBackupInfoResponse {
             lineage: Bytes::copy_from_slice(&self.local_cluster_instance_id()?),
-            can_export_all_namespaces: permit.caller().has_role(Role::Export, ALL_NAMESPACES),
+            can_export_all_namespaces: permit.caller().has_role(Role::Export, WILDCARD),
             ..Default::default()
         })
     }
@@ -126,7 +124,7 @@ impl RecordExportService {
     ) -> Result<(), Failure> {
         permit.require_role(Role::Export)?;
         let coverage = match permit.namespace() {
-            ALL_NAMESPACES => BackupCoverage::Full,
+            WILDCARD => BackupCoverage::Full,
             namespace => check_namespace(namespace).map(|()| BackupCoverage::Partial)?,
         };
         let record = |deadline| self.service.coordinator.record_backup(coverage, began_at_ms, deadline);
