@@ -157,7 +157,7 @@ def test_one_lost_volume_is_replaced(engine: Engine, shop: Shop) -> None:
 
 
 def test_backups_have_retention(engine: Engine, shop: Shop, s3: S3Server) -> None:
-    # The schedule is a leap day, so that the CronJob adds no backup of its own.
+    # The schedule is a leap day, so that the CronJob adds no further backup.
     values = f"backup.keep=2,backup.s3.endpoint={s3.url},backup.schedule='0 0 29 2 *'"
     engine.follow(RECOVERY_GUIDE, "Back up to S3", {"backup.keep=14": values})
     first_key = engine.follow(GUIDE, "API keys")

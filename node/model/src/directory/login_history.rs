@@ -1,6 +1,6 @@
 //! Unstable. A principal's recent logins, including those whose sessions have ended.
 //!
-//! A session list keeps each removed entry as a CRDT tombstone, so the history needs no writes of its own.
+//! A session list keeps each removed entry as a CRDT tombstone, so the history needs no extra writes.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 

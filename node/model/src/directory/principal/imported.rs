@@ -29,7 +29,7 @@ impl Principal {
         let last_logout_ms = writes.iter().map(|write| write.timestamp().wall_ms()).max()?;
         let exemptions: Vec<_> = lists
             .iter()
-            // A restored login that has not seen a logout of its own cluster was ended by that logout.
+            // A restored login that has not seen a logout from the same cluster was ended by that logout.
             .flat_map(|list| logins(list, |origin| !origin.is_from_another_cluster()))
             .filter(|login| login.login_ms > last_logout_ms.saturating_add(clock_skew_ms))
             .flat_map(|login| logout_ids(imported).map(move |logout| (login.key, logout.clone())))

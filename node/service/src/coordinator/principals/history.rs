@@ -163,7 +163,7 @@ impl RequestCoordinator {
                 LoginState::revoked(REVOKE_REASON_NAMESPACE_LOGOUT)
             }
             DenialReason::NamespaceRevoked => LoginState::Flushed,
-            // A flush leaves no tombstone, so the record goes on to expire.
+            // A flush leaves no tombstone, so the record later expires.
             DenialReason::Expired
                 if (created_ms + 1..ended_at_ms).contains(&effective.policy.ended_before_ms) =>
             {
