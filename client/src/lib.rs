@@ -81,7 +81,7 @@ pub use tower_store::{CookieAge, SojournStore};
 pub use transport::{Connection, Connector, TcpConnector};
 pub use watch::{
     AttributeChange, Changed, CounterChange, CursorError, SetChange, Watch, WatchCall, WatchCursor,
-    WatchEvent, WatchKind,
+    WatchEntry, WatchEvent, WatchKind, WatchProgress,
 };
 
 /// Protobuf messages of the change feed service, and of the service that explains a session's write history

@@ -32,7 +32,7 @@ impl<'c> WatchCall<'c> {
     }
 
     /// Limits the feed to the sessions of one principal (a user or machine). The feed can still include
-    /// sessions of others, because a node also reports every session whose principal it does not know.
+    /// sessions of others, because a node also reports every session whose principal it does not know, without values.
     pub fn principal(mut self, principal: &str) -> Self {
         principal.clone_into(&mut self.request.principal);
         self
@@ -67,6 +67,19 @@ impl<'c> WatchCall<'c> {
     /// Also reports [`WatchKind::UserChanged`](crate::WatchKind::UserChanged), even with [`Self::revocations_only`].
     pub fn include_user_changes(mut self) -> Self {
         self.request.include_user_changes = true;
+        self
+    }
+
+    /// Omits the events that neither change a login nor end a session. Nodes that run older releases ignore this filter.
+    pub fn logins_and_endings_only(mut self) -> Self {
+        self.request.logins_and_endings_only = true;
+        self
+    }
+
+    /// Reports each session's current [state](crate::WatchKind::State) instead of its writes, starting with a scan
+    /// of all live sessions. Use this to keep a table of sessions. It allows no filter, and has its own cursors.
+    pub fn states(mut self) -> Self {
+        self.request.states = true;
         self
     }
 
@@ -117,6 +130,7 @@ impl<'c> WatchCall<'c> {
             stream_failures_by_node: BTreeMap::new(),
             buffered_messages: VecDeque::new(),
             has_ended: false,
+            progress_by_partition: BTreeMap::new(),
         };
         let timeout = Duration::from_millis(self.subscribe_timeout_ms.max(1).into());
         match tokio::time::timeout(timeout, watch.wait_until_subscribed()).await {

@@ -44,7 +44,7 @@ impl WatchCursor {
         let cursors = self.positions_by_partition.iter().map(cursor).collect();
         let mut bytes = vec![CURSOR_FORMAT_VERSION];
         // Encoding fails only if the buffer is full, and a `Vec` grows as needed.
-        let _ = pb::WatchEvents { cursors, events: Vec::new() }.encode(&mut bytes);
+        let _ = pb::WatchEvents { cursors, ..Default::default() }.encode(&mut bytes);
         bytes.into()
     }
 

@@ -90,6 +90,22 @@ pub enum WatchKind {
         /// How often a user has left the session.
         generation: u32,
     },
+    /// A principal was erased. Delete what you have stored about them.
+    Erased {
+        /// The SHA-256 hash of the namespace, a zero byte and the principal.
+        principal_hash: [u8; 32],
+    },
+    /// In [state mode](crate::WatchCall::states): the session is live until its `expires_at_ms`.
+    State {
+        /// The merged state. It has its login and content only if the subscription used `include_values`.
+        session: Session,
+        /// When the login was written, in milliseconds since the Unix epoch.
+        login_at_ms: Option<u64>,
+    },
+    /// In state mode: the node starts to report every live session of the partition. A scan can restart.
+    ScanStarted,
+    /// In state mode: a session of the partition without a `State` since the latest `ScanStarted` is no longer live.
+    ScanFinished,
 }
 
 /// The changes that one write made. The `Debug` output shows only counts.
@@ -142,9 +158,19 @@ pub struct SetChange {
 impl WatchEvent {
     /// Converts a protobuf event. Returns `None` for a kind of event that this version does not know.
     pub(super) fn from_wire(event: pb::WatchEvent) -> Option<Self> {
-        let kind = match event.user_generation {
-            0 => decode_event_kind(event.event?),
-            generation => WatchKind::UserChanged { generation },
+        let kind = if event.user_generation > 0 {
+            WatchKind::UserChanged { generation: event.user_generation }
+        } else if let Some(pb::LiveState { session, login_at_ms }) = event.state {
+            WatchKind::State {
+                session: Session::from_wire(session?),
+                login_at_ms: Some(login_at_ms).filter(|at_ms| *at_ms > 0),
+            }
+        } else if let Some(pb::Scan { finished }) = event.scan {
+            if finished { WatchKind::ScanFinished } else { WatchKind::ScanStarted }
+        } else if let Some(pb::Erased { principal_hash }) = event.erased {
+            WatchKind::Erased { principal_hash: principal_hash[..].try_into().ok()? }
+        } else {
+            decode_event_kind(event.event?)
         };
         let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
         Some(Self {

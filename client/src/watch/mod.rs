@@ -3,8 +3,10 @@
 mod assignment;
 mod call;
 mod cursor;
+mod entry;
 mod event;
 mod node_stream;
+mod progress;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -17,7 +19,9 @@ use tokio::time::Instant;
 
 pub use call::WatchCall;
 pub use cursor::{CursorError, WatchCursor};
+pub use entry::WatchEntry;
 pub use event::{AttributeChange, Changed, CounterChange, SetChange, WatchEvent, WatchKind};
+pub use progress::WatchProgress;
 
 use self::node_stream::NodeStreamEvent;
 use crate::client::ClientInner;
@@ -55,7 +59,9 @@ pub struct Watch {
     /// The number of stream failures at each node since that node last sent a message, keyed by
     /// `region/name`.
     stream_failures_by_node: BTreeMap<String, u32>,
-    buffered_messages: VecDeque<pb::WatchEvents>,
+    /// Each message comes with the partitions of its stream.
+    buffered_messages: VecDeque<(Arc<[u32]>, pb::WatchEvents)>,
+    progress_by_partition: BTreeMap<u32, WatchProgress>,
     has_ended: bool,
 }
 
@@ -68,14 +74,25 @@ impl Watch {
     /// nodes are not an error: the feed waits until one is reachable.
     pub async fn next(&mut self) -> Option<Result<Vec<WatchEvent>, Error>> {
         loop {
-            if let Some(message) = self.buffered_messages.pop_front() {
+            match self.next_entries().await? {
+                Ok(entries) if entries.is_empty() => {}
+                entries => return Some(entries.map(|it| it.into_iter().map(|entry| entry.event).collect())),
+            }
+        }
+    }
+
+    /// Like [`Self::next`], but the events have IDs. The batch is empty if only [`Self::cursor`] or [`Self::progress`]
+    /// has advanced. Save those cursors too, or writes to other namespaces push your position out of the log.
+    ///
+    /// # Errors
+    /// The same as for [`Self::next`].
+    pub async fn next_entries(&mut self) -> Option<Result<Vec<WatchEntry>, Error>> {
+        loop {
+            if let Some((partitions, message)) = self.buffered_messages.pop_front() {
+                let progress = WatchProgress::from_wire(&message);
+                self.progress_by_partition.extend(partitions.iter().map(|partition| (*partition, progress)));
                 self.advance_delivered_feed_position(message.cursors);
-                let events: Vec<WatchEvent> =
-                    message.events.into_iter().filter_map(WatchEvent::from_wire).collect();
-                if !events.is_empty() {
-                    return Some(Ok(events));
-                }
-                continue;
+                return Some(Ok(message.events.into_iter().filter_map(WatchEntry::from_wire).collect()));
             }
             if self.has_ended {
                 return None;
@@ -92,6 +109,13 @@ impl Watch {
     #[must_use]
     pub fn cursor(&self) -> WatchCursor {
         WatchCursor::new(self.delivered_cursors_by_partition.clone())
+    }
+
+    /// Returns how far the returned events are behind the nodes.
+    #[must_use]
+    pub fn progress(&self) -> WatchProgress {
+        let progress = |partition| self.progress_by_partition.get(partition).copied().unwrap_or_default();
+        self.watched_partitions.iter().map(progress).reduce(WatchProgress::min).unwrap_or_default()
     }
 
     /// Converts the feed into a `Stream` of event batches.
@@ -127,14 +151,20 @@ impl Watch {
             }
         };
         match event {
-            NodeStreamEvent::EventsReceived { node_label: node, events_and_cursors } => {
+            NodeStreamEvent::EventsReceived { node_label: node, partitions, events_and_cursors } => {
                 self.stream_failures_by_node.remove(&node);
                 self.partitions_with_acked_subscription
                     .extend(events_and_cursors.cursors.iter().map(|cursor| cursor.partition));
                 let cursors = events_and_cursors.cursors.iter();
                 self.received_cursors_by_partition
                     .extend(cursors.map(|cursor| (cursor.partition, cursor.cursor.clone())));
-                self.buffered_messages.push_back(events_and_cursors);
+                // A partition's first cursor precedes all of its events, so the caller may save it at once.
+                for cursor in &events_and_cursors.cursors {
+                    self.delivered_cursors_by_partition
+                        .entry(cursor.partition)
+                        .or_insert_with(|| cursor.cursor.clone());
+                }
+                self.buffered_messages.push_back((partitions, events_and_cursors));
                 Ok(())
             }
             // Only a permanent rejection ends the feed. After any other error, the client resubscribes
@@ -142,7 +172,7 @@ impl Watch {
             NodeStreamEvent::Failed { error, .. } if is_permanent_rejection(&error) => Err(error),
             NodeStreamEvent::Failed { node_label: node, partitions, error } => {
                 tracing::debug!(%error, node, partitions = partitions.len(), "feed failed; reconnecting");
-                self.partitions_without_stream.extend(partitions);
+                self.partitions_without_stream.extend(partitions.iter());
                 let failures = self.stream_failures_by_node.entry(node).or_default();
                 *failures = failures.saturating_add(1);
                 self.resubscribe_at = runtime::now()

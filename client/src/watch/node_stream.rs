@@ -1,5 +1,7 @@
 //! The change feed stream from one node.
 
+use std::sync::Arc;
+
 use futures::stream::{BoxStream, Stream, StreamExt};
 use sojourn_proto::feed::v1 as pb;
 use sojourn_proto::feed::v1::feed_service_client::FeedServiceClient;
@@ -14,6 +16,8 @@ pub(super) enum NodeStreamEvent {
     EventsReceived {
         /// The node that sent the message, as `region/name`.
         node_label: String,
+        /// The partitions that the stream covers.
+        partitions: Arc<[u32]>,
         /// The events, and the feed position that each partition has reached.
         events_and_cursors: pb::WatchEvents,
     },
@@ -22,7 +26,7 @@ pub(super) enum NodeStreamEvent {
         /// The node whose stream failed, as `region/name`.
         node_label: String,
         /// The partitions that the stream covered.
-        partitions: Vec<u32>,
+        partitions: Arc<[u32]>,
         /// The cause of the failure.
         error: Error,
     },
@@ -41,9 +45,10 @@ pub(super) fn open_node_stream(
     client: FeedServiceClient<Channel>,
     request: pb::WatchRequest,
 ) -> BoxStream<'static, NodeStreamEvent> {
-    let partitions = request.partitions.clone();
+    let partitions = request.partitions.as_slice().into();
+    let wants_states = request.states;
     let messages =
-        futures::stream::unfold(NodeStreamState::NotStarted(client, request), |state| async move {
+        futures::stream::unfold(NodeStreamState::NotStarted(client, request), move |state| async move {
             let mut messages = match state {
                 NodeStreamState::NotStarted(mut client, request) => match client.watch(request).await {
                     Ok(response) => response.into_inner(),
@@ -53,6 +58,10 @@ pub(super) fn open_node_stream(
                 NodeStreamState::Closed => return None,
             };
             match messages.message().await {
+                Ok(Some(message)) if wants_states && !message.states => Some((
+                    Err(Error::unavailable("the node's release has no state mode; upgrade it")),
+                    NodeStreamState::Closed,
+                )),
                 Ok(Some(message)) => Some((Ok(message), NodeStreamState::Open(messages))),
                 Ok(None) => Some((
                     Err(Error::unavailable("the node closed the change feed")),
@@ -67,12 +76,14 @@ pub(super) fn open_node_stream(
 fn into_node_stream_events(
     messages: impl Stream<Item = Result<pb::WatchEvents, Error>> + Send,
     node: String,
-    partitions: Vec<u32>,
+    partitions: Arc<[u32]>,
 ) -> impl Stream<Item = NodeStreamEvent> + Send {
     messages.map(move |events_and_cursors| match events_and_cursors {
-        Ok(events_and_cursors) => {
-            NodeStreamEvent::EventsReceived { node_label: node.clone(), events_and_cursors }
-        }
+        Ok(events_and_cursors) => NodeStreamEvent::EventsReceived {
+            node_label: node.clone(),
+            partitions: partitions.clone(),
+            events_and_cursors,
+        },
         Err(error) => {
             NodeStreamEvent::Failed { node_label: node.clone(), partitions: partitions.clone(), error }
         }

@@ -26,7 +26,7 @@ struct Upgrade {
     switch: fn(&RequestCoordinator) -> &FormatSwitch,
 }
 
-static UPGRADES: [Upgrade; 3] = [
+static UPGRADES: [Upgrade; 4] = [
     Upgrade {
         format: 8,
         flag_name: "user_generations",
@@ -45,6 +45,12 @@ static UPGRADES: [Upgrade; 3] = [
         unused_delay: Duration::from_secs(300),
         switch: |it| &it.format_11,
     },
+    Upgrade {
+        format: 12,
+        flag_name: "format_12",
+        unused_delay: Duration::from_secs(300),
+        switch: |it| it.engine.format_12(),
+    },
 ];
 
 impl super::SessionRequestService {
@@ -61,7 +67,7 @@ pub(super) fn spawn_upgrades(
     coordinator: &Arc<RequestCoordinator>,
     replication: &Arc<Replication>,
     key_secret: &[u8; 32],
-) -> [Key; 3] {
+) -> [Key; 4] {
     UPGRADES.each_ref().map(|upgrade| {
         (upgrade.switch)(coordinator).set_supported(replication.peers_support_data_format(upgrade.format));
         let flag_key = Key::derive_for_cluster_wide_record(key_secret, "feature", &[upgrade.flag_name]);

@@ -68,6 +68,7 @@ pub(super) struct EngineShared {
     pub(super) logouts_applied_until_ms: AtomicU64,
     pub(super) redated_record_count: AtomicU64,
     pub(super) format_switch: FormatSwitch,
+    pub(super) format_12: FormatSwitch,
     pub(super) ended_session_cache: EndedSessionCache,
     /// The number of times that a partition's version vector has changed without a new log entry, for example
     /// through a transfer from a peer.

@@ -207,7 +207,7 @@ impl FeedWatcher {
                 ));
             }
         }
-        pb::WatchEvents { cursors, events: std::mem::take(&mut self.pending_events) }
+        pb::WatchEvents { cursors, events: std::mem::take(&mut self.pending_events), ..Default::default() }
     }
 
     /// Reads the next batch of replication log entries into the work queue. Returns `false` if the stream has

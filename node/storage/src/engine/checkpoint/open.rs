@@ -99,6 +99,7 @@ impl Engine {
             logouts_applied_until_ms: AtomicU64::new(0),
             redated_record_count: AtomicU64::new(0),
             format_switch: Default::default(),
+            format_12: Default::default(),
             ended_session_cache: EndedSessionCache::new(
                 config.final_bytes_max,
                 expired_session_deletion_cutoff_ms(&config, env.clock.wall_ms()),

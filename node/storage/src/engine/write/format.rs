@@ -52,4 +52,10 @@ impl Engine {
     pub fn format_switch(&self) -> &FormatSwitch {
         &self.shared.format_switch
     }
+
+    /// Unstable. Returns the switch to data format 12.
+    #[doc(hidden)]
+    pub fn format_12(&self) -> &FormatSwitch {
+        &self.shared.format_12
+    }
 }

@@ -38,7 +38,8 @@ pub use crate::compat::store_keys::*;
 ///   encoding of records, and therefore replication, is unchanged.
 /// - Format 10 adds sorted sets, large sets and short session IDs, which an earlier release would misread.
 /// - Format 11 adds the cluster's access rules. An earlier release would ignore them, and accept revoked API keys.
-pub const DISK_FORMAT_VERSION: u32 = 11;
+/// - Format 12 adds erasures, and the principal in the log entry that ends a session.
+pub const DISK_FORMAT_VERSION: u32 = 12;
 
 /// A key of [`Tree::Meta`] that exists from a repair that could not determine which records were lost, until the node has
 /// copied its partitions from other replicas.

@@ -1,0 +1,1 @@
+//! Delivers a namespace's change feed to a destination, at least once.
