@@ -12,6 +12,8 @@ pub mod end_marker;
 pub mod ends;
 pub mod entry;
 #[doc(hidden)]
+pub mod erasure;
+#[doc(hidden)]
 pub mod last_backup;
 #[doc(hidden)]
 pub mod login_history;

@@ -66,8 +66,7 @@ impl Session {
         if pruned.is_empty() {
             return None;
         }
-        let floor = body.reserved_set_mut().entry(Bytes::from_static(FLOOR_MEMBER)).or_default();
-        dots(&pruned).for_each(|dot| floor.record_member_addition(dot, false));
+        body.raise_floor(&pruned);
         Some(Self { complete: false, ..self.clone() })
     }
 
@@ -80,6 +79,11 @@ impl Session {
 impl LiveSessionBody {
     pub(crate) fn floor(&self) -> Option<VersionVector> {
         Some(self.reserved_set()?.get(FLOOR_MEMBER)?.all_and_unremoved_add_vectors().0)
+    }
+
+    pub(crate) fn raise_floor(&mut self, pruned: &VersionVector) {
+        let floor = self.reserved_set_mut().entry(Bytes::from_static(FLOOR_MEMBER)).or_default();
+        dots(pruned).for_each(|dot| floor.record_member_addition(dot, false));
     }
 
     /// Drops the writes that `other` has merged but no longer stores.

@@ -151,7 +151,7 @@ impl<T> Register<T> {
         &mut self.writes
     }
 
-    pub(super) fn retain(&mut self, is_kept: impl FnMut(&RegisterWrite<T>) -> bool) {
+    pub(crate) fn retain(&mut self, is_kept: impl FnMut(&RegisterWrite<T>) -> bool) {
         self.writes.retain(is_kept);
     }
 

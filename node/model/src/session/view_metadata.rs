@@ -39,6 +39,11 @@ impl<'a> SessionView<'a> {
         Ok(Identity { ids: self.rotations(), logins: &logins, created: self.created() }.agreement())
     }
 
+    /// Returns all concurrent logins. Call this before taking the login.
+    pub fn logins(&self) -> Result<Register<AuthState>, DecodeError> {
+        self.decoder.peek_logins(self.section_mask)
+    }
+
     /// Returns when the latest login was written, in milliseconds since the Unix epoch, or 0 if there is none. Call
     /// this before taking the login.
     pub fn login_written_at_ms(&self) -> Result<u64, DecodeError> {

@@ -4,11 +4,12 @@
 //! logouts in its backup, however old they are, so the restore would end that session.
 
 use super::{
-    LOGOUT_EXEMPTIONS_SET_NAME, PRINCIPAL_NAME_ATTRIBUTE, Principal, USER_SESSIONS_SET_NAME,
-    build_set_changes, encode_key_with_suffix, find_set_members_by_name, logout_ids,
+    LOGOUT_EXEMPTIONS_SET_NAME, Principal, USER_SESSIONS_SET_NAME, build_set_changes, encode_key_with_suffix,
+    find_set_members_by_name, logout_ids,
 };
 use crate::command::Changes;
 use crate::directory::SessionListEntry;
+use crate::directory::erasure::last_logout_ms;
 use crate::session::{Key, Origin, Session};
 
 impl Principal {
@@ -23,10 +24,8 @@ impl Principal {
         lists: &[Session],
         clock_skew_ms: u64,
     ) -> Option<Changes> {
+        let last_logout_ms = last_logout_ms(imported)?;
         let imported = imported.body()?;
-        // Every logout also writes the principal's name.
-        let writes = imported.attributes.get(PRINCIPAL_NAME_ATTRIBUTE)?.writes();
-        let last_logout_ms = writes.iter().map(|write| write.timestamp().wall_ms()).max()?;
         let exemptions: Vec<_> = lists
             .iter()
             // A restored login that has not seen a logout from the same cluster was ended by that logout.

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use crdts::CvRDT;
 
 use super::entry::{SessionListEntry, SessionListEntryHeader};
+use super::erasure::{ERASURE_REASON, is_erasure};
 use crate::command::{Changes, SetMemberChanges};
 use crate::session::codec::excerpt;
 use crate::session::epoch::{GLOBAL_LOGOUTS_SET_NAME, REVOKED_SESSIONS_SET_NAME, includes_all_writes};
@@ -34,8 +35,8 @@ const SESSION_LIMIT_REASON: &[u8] = b"sessions_max";
 pub(super) const USER_SESSIONS_SET_NAME: &str = "sessions";
 /// The name of the attribute that stores the principal's name.
 ///
-/// Every write that ends sessions sets it, because the change feed reports the name and cannot recover it
-/// from the hashed record key.
+/// Every write that ends sessions sets it, except for an erasure, because the change feed reports the name
+/// and cannot recover it from the hashed record key.
 pub(super) const PRINCIPAL_NAME_ATTRIBUTE: &str = "principal";
 
 /// The stored state of one principal (a user or machine): the list of its sessions, and its global logouts.
@@ -185,22 +186,37 @@ impl Principal {
         if let Some(reason) = self.session_end_reasons.get(key) {
             return Some(SessionEndCause::ByName { reason: reason.clone() });
         }
-        // A session survives a global logout only if its login had already seen that logout, or if it is
-        // exempt. A concurrent login therefore loses.
-        let survives_logout = |(logout, dots): (&Bytes, &VersionVector)| {
-            includes_all_writes(seen_logouts, dots)
-                || self.logout_exemptions.contains(&(*key, logout.clone()))
-        };
         if !includes_all_writes(seen_logouts, &self.all_global_logouts)
-            && !self.global_logouts_by_id.iter().all(survives_logout)
+            && self.logouts_that_end(key, seen_logouts).next().is_some()
         {
-            return Some(SessionEndCause::Everywhere);
+            return Some(if self.has_erased(key, seen_logouts) {
+                SessionEndCause::ByName { reason: ERASURE_REASON.into() }
+            } else {
+                SessionEndCause::Everywhere
+            });
         }
         // An unlisted session cannot be ranked against the other logins, so the limit does not end it.
         let is_over_limit = sessions_max > 0
             && self.sessions_by_key.contains_key(key)
             && self.sessions_newest_first(now_ms).take(sessions_max).all(|entry| entry.key != *key);
         is_over_limit.then_some(SessionEndCause::BySessionsMax)
+    }
+
+    /// Unstable. Returns whether an erasure covers a login that had seen `seen_logouts`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_erased(&self, key: &Key, seen_logouts: &VersionVector) -> bool {
+        self.logouts_that_end(key, seen_logouts).any(is_erasure)
+    }
+
+    /// A session survives a global logout only if its login had already seen that logout, or if it is exempt. A
+    /// concurrent login therefore loses.
+    fn logouts_that_end(&self, key: &Key, seen_logouts: &VersionVector) -> impl Iterator<Item = &Bytes> {
+        self.global_logouts_by_id
+            .iter()
+            .filter(move |(_, dots)| !includes_all_writes(seen_logouts, dots))
+            .map(|(logout, _)| logout)
+            .filter(move |logout| !self.logout_exemptions.contains(&(*key, Bytes::clone(logout))))
     }
 
     /// Returns the listed sessions, newest login first. Omits those that were ended individually or are past

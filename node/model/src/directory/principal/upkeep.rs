@@ -1,10 +1,13 @@
 //! The changes that keep a principal's records bounded.
 
+use bytes::Bytes;
+
 use super::{
     LOGOUT_EXEMPTIONS_SET_NAME, Principal, USER_SESSIONS_SET_NAME, build_set_changes, encode_key_with_suffix,
 };
 use crate::command::Changes;
 use crate::directory::SessionListEntry;
+use crate::directory::erasure::is_erasure;
 use crate::session::Key;
 use crate::session::epoch::GLOBAL_LOGOUTS_SET_NAME;
 
@@ -24,15 +27,24 @@ impl Principal {
         let mut changes = self.log_out_everywhere(logout_id, exempt_session);
         changes.change_sets.retain(|change| *change.name != *USER_SESSIONS_SET_NAME);
         if replaces_earlier {
-            let exemptions =
-                self.logout_exemptions.iter().map(|(key, logout)| encode_key_with_suffix(key, logout));
-            let removals = build_set_changes([
-                (GLOBAL_LOGOUTS_SET_NAME, Vec::new(), self.global_logouts_by_id.keys().cloned().collect()),
-                (LOGOUT_EXEMPTIONS_SET_NAME, Vec::new(), exemptions.collect()),
-            ]);
-            changes.change_sets.extend(removals.change_sets);
+            // An erasure stays, because its sweep must still recognize the sessions that it covers.
+            changes.change_sets.extend(self.remove_logouts(|logout| !is_erasure(logout)).change_sets);
         }
         changes
+    }
+
+    /// Returns the changes that remove the selected logouts and their exemptions.
+    pub(in crate::directory) fn remove_logouts(&self, is_selected: fn(&Bytes) -> bool) -> Changes {
+        let logouts = self.global_logouts_by_id.keys().filter(|logout| is_selected(logout));
+        let exemptions = self
+            .logout_exemptions
+            .iter()
+            .filter(|(_, logout)| is_selected(logout))
+            .map(|(key, logout)| encode_key_with_suffix(key, logout));
+        build_set_changes([
+            (GLOBAL_LOGOUTS_SET_NAME, Vec::new(), logouts.cloned().collect()),
+            (LOGOUT_EXEMPTIONS_SET_NAME, Vec::new(), exemptions.collect()),
+        ])
     }
 
     /// Returns the changes that remove `entries` from the session list.
