@@ -443,7 +443,11 @@ impl RunningNode {
         };
         let engine = Engine::open(store.clone(), engine_config, env.clone())?;
         engine.set_replica_id(membership_handle.replica_id());
+        if extensions.engine.is_log_size_automatic {
+            engine.allow_log_growth();
+        }
         engine.start_workers();
+        engine.start_purging(extensions.engine.log_age_ms_max)?;
         let replication = Replication::start(
             engine.clone(),
             membership.clone(),

@@ -5,6 +5,7 @@
 //! of its section. Parsing, the default text and the check of the docs all derive from the serialized defaults,
 //! so every field needs a default that TOML can represent.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -14,6 +15,8 @@ use crate::cookie_format::{ExtendedCookieFormat, extract_cookie_formats};
 use crate::paths::expand_home_directory;
 use crate::redis::invalid_setting_error;
 use crate::{Config, ConfigError, SecuritySetting};
+
+const DAY_MS: u64 = 86_400_000;
 
 /// Unstable. Every setting of a configuration file.
 #[doc(hidden)]
@@ -31,6 +34,8 @@ pub struct ExtendedConfig {
 #[serde(default)]
 #[non_exhaustive]
 pub struct ConfigExtensions {
+    /// Further settings in `[engine]`.
+    pub engine: EngineExtensions,
     /// Further settings in `[replication]`.
     pub replication: ReplicationExtensions,
     /// Further settings in `[api]`.
@@ -42,6 +47,25 @@ pub struct ConfigExtensions {
     /// The cookie formats that override those of the `[[http.gateway]]` entries, by gateway name.
     #[serde(skip)]
     pub cookie_formats: BTreeMap<String, ExtendedCookieFormat>,
+}
+
+/// Unstable. Further settings in `[engine]`.
+#[doc(hidden)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct EngineExtensions {
+    /// How long log entries, and overwritten or removed data, may stay on a node. Default: 7 days.
+    pub log_age_ms_max: u64,
+    /// Whether the log may outgrow its default size, because the file does not set `log_disk_bytes_max`.
+    #[serde(skip)]
+    pub is_log_size_automatic: bool,
+}
+
+impl Default for EngineExtensions {
+    fn default() -> Self {
+        Self { log_age_ms_max: 7 * DAY_MS, is_log_size_automatic: false }
+    }
 }
 
 /// Unstable. Further settings in `[replication]`.
@@ -171,18 +195,28 @@ impl ExtendedConfig {
     /// Fails like [`Config::parse`].
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let defaults = default_extensions();
-        let is_extension =
-            |section: &str, key: &str| defaults.get(section).and_then(|keys| keys.get(key)).is_some();
+        let has_log_size = Cell::new(false);
+        let is_extension = |section: &str, key: &str| {
+            has_log_size.set(has_log_size.get() || (section, key) == ("engine", "log_disk_bytes_max"));
+            defaults.get(section).and_then(|keys| keys.get(key)).is_some()
+        };
         let mut text = text.to_owned();
         let cookie_formats = extract_cookie_formats(&mut text)?;
         let (mut base, extensions): (Config, _) = sojourn_base::toml_file::parse_split(&text, is_extension)?;
         let mut extensions = ConfigExtensions { cookie_formats, ..extensions };
+        extensions.engine.is_log_size_automatic = !has_log_size.get();
         let home = std::env::home_dir();
         base.expand_home_directory(home.as_deref())?;
         expand_home_directory(extensions.api.paths_mut(), home.as_deref())?;
         base.node.expand_variables(|name| std::env::var(name).ok())?;
         base.validate()?;
         extensions.api.validate()?;
+        ConfigError::check_range(
+            "engine.log_age_ms_max",
+            extensions.engine.log_age_ms_max,
+            1_000,
+            3_650 * DAY_MS,
+        )?;
         Ok(Self { base, extensions })
     }
 

@@ -37,8 +37,8 @@ pub use audit::{AUDIT_FILE_COUNT_UPPER_BOUND, AuditConfig, AuditFailureAction};
 pub use cookie_format::ExtendedCookieFormat;
 #[doc(hidden)]
 pub use extended::{
-    AccessExtensions, ApiExtensions, ConfigExtensions, ExtendedConfig, MinorityPolicy, RedisExtensions,
-    ReplicationExtensions,
+    AccessExtensions, ApiExtensions, ConfigExtensions, EngineExtensions, ExtendedConfig, MinorityPolicy,
+    RedisExtensions, ReplicationExtensions,
 };
 pub use node::{KeyFiles, NodeConfig};
 pub use redis::{RedisConfig, RedisKeyPrefixConfig, WriteAfterDeleteRule};

@@ -185,6 +185,7 @@ impl Metrics {
             "Size of the replication log on disk",
             count_to_f64(stats.log_disk_bytes),
         );
+        self.add_retention_metrics(page);
         let disk = self.handler.disk_usage(&self.disk_store).await;
         page.add_gauge("sojourn_disk_bytes", "Disk space used by this node", count_to_f64(disk.used_bytes));
         page.add_gauge(
@@ -218,6 +219,30 @@ impl Metrics {
             "sojourn_throttled_writes",
             "Writes delayed by backpressure because a replica in this region had too large a backlog",
             count_to_f64(stats.throttled_writes),
+        );
+    }
+
+    fn add_retention_metrics(&self, page: &mut MetricsPage) {
+        let engine = &self.handler.coordinator.engine;
+        page.add_gauge(
+            "sojourn_log_limit_bytes",
+            "Current size limit of the replication log on disk",
+            count_to_f64(engine.log_limit_bytes()),
+        );
+        page.add_gauge(
+            "sojourn_log_retention_seconds",
+            "How long the replication log keeps a write at the recent write rate",
+            count_to_f64(engine.log_retention_ms()) / 1e3,
+        );
+        page.add_counter(
+            "sojourn_log_read_bytes",
+            "Size of the log entries that were read from disk for peers and change feed consumers",
+            count_to_f64(engine.log_read_bytes()),
+        );
+        page.add_gauge(
+            "sojourn_purged_until_timestamp_seconds",
+            "Data that was overwritten or removed before this Unix time is gone from this node's files",
+            count_to_f64(engine.purged_until_ms()) / 1e3,
         );
     }
 

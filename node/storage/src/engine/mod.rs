@@ -15,6 +15,7 @@
 //! | `checkpoint` | Writes changed records to the store, and recovers at startup. |
 //! | `namespace_usage` | Estimates the number and size of sessions per namespace (pure). |
 //! | `cleanup` | Removes expired sessions, idle sessions and released partitions. |
+//! | `purge` | Erases outdated data once it reaches the age limit. |
 //! | `disk` | Runs blocking store operations, and handles corrupt records. |
 
 mod backlogs;
@@ -33,6 +34,7 @@ mod freshness;
 mod log;
 mod namespace_usage;
 mod partition;
+mod purge;
 mod read;
 mod redating;
 mod remote;

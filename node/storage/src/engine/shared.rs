@@ -21,7 +21,7 @@ use super::feeds::commits::CommitRingBuffer;
 use super::feeds::ended_cache::EndedSessionCache;
 use super::feeds::key_feed::BoundedRecordKeyQueue;
 use super::freshness::CaughtUpStatusExpiry;
-use super::log::ReplicationLog;
+use super::log::{LogCapacity, ReplicationLog};
 use super::namespace_usage::NamespaceUsageTracker;
 use super::partition::{LogoutAndPolicyChangeFilter, PartitionState};
 use super::remote::deferred::DeferredWriteQueue;
@@ -51,6 +51,8 @@ pub(super) struct EngineShared {
     pub(super) partition_states: Vec<SharedPartitionState>,
     pub(super) logout_and_policy_change_filter: Arc<LogoutAndPolicyChangeFilter>,
     pub(super) log: ReplicationLog,
+    pub(super) log_capacity: Mutex<LogCapacity>,
+    pub(super) purged_until_ms: AtomicU64,
     pub(super) recent_local_commits: Arc<CommitRingBuffer>,
     /// The keys of incomplete records: those for which this node has only some writes, and not the full state.
     /// Replication fetches their full state from peers.

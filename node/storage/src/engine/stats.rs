@@ -10,6 +10,7 @@ pub(super) struct EngineMetricCounters {
     pub(super) rejected_entries: AtomicU64,
     pub(super) corrupt_records: AtomicU64,
     pub(super) disk_reads: AtomicU64,
+    pub(super) log_read_bytes: AtomicU64,
     pub(super) throttled_writes: AtomicU64,
     pub(super) idle_timed_out_sessions: AtomicU64,
     pub(super) expired_sessions: AtomicU64,
@@ -51,6 +52,13 @@ pub struct EngineStats {
 }
 
 impl Engine {
+    /// Unstable. Returns the size of the log entries that were read from disk for peers and consumers since startup.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn log_read_bytes(&self) -> u64 {
+        self.shared.event_counters.log_read_bytes.load(Ordering::Relaxed)
+    }
+
     /// Returns a snapshot of the engine's metrics.
     #[must_use]
     pub fn stats(&self) -> EngineStats {

@@ -98,6 +98,18 @@ pub(crate) fn save_metadata(store: &dyn Store, key: &[u8], value: Option<Vec<u8>
 #[doc(hidden)]
 pub type BatchParts<'a> = &'a mut dyn Iterator<Item = Result<Batch, StoreError>>;
 
+/// Unstable. The result of one step of [`Store::purge_before`].
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PurgeProgress {
+    /// More steps remain.
+    Working,
+    /// The purge cannot continue until the disk has this many free bytes.
+    NeedsSpace(u64),
+    /// The outdated values are gone.
+    Finished,
+}
+
 /// A key and its value, as returned by a scan.
 pub type KeyValuePair = (Vec<u8>, Vec<u8>);
 
@@ -189,6 +201,25 @@ pub trait Store: Send + Sync + 'static {
     #[doc(hidden)]
     fn release_log_blocks_before(&self, _block: u64) -> Result<(), StoreError> {
         Ok(())
+    }
+
+    /// Unstable. Erases the removed and replaced log blocks from the disk, if the store keeps any.
+    #[doc(hidden)]
+    fn purge_log(&self) -> Result<(), StoreError> {
+        self.sync_log()
+    }
+
+    /// Unstable. Syncs the store, and returns a position for [`Self::purge_before`]. It stays valid after a restart.
+    #[doc(hidden)]
+    fn purge_position(&self) -> Result<u64, StoreError> {
+        self.sync().map(|()| 0)
+    }
+
+    /// Unstable. Performs one step of erasing the values that were overwritten or removed before `position`, in all trees
+    /// except the log. Repeat it with the same position while it reports [`PurgeProgress::Working`].
+    #[doc(hidden)]
+    fn purge_before(&self, _position: u64) -> Result<PurgeProgress, StoreError> {
+        Ok(PurgeProgress::Finished)
     }
 
     /// Unstable. Returns the number of corrupt databases that repairs have set aside, and nobody has deleted.

@@ -8,6 +8,7 @@ use sojourn_model::session::{DecodeLimits, Partition, Session, SessionValidity};
 
 use super::withheld::{merge_stored_value, withhold};
 use crate::engine::disk::salvage;
+use crate::engine::partition::deleted_expiries::DeletedExpiries;
 use crate::engine::partition::metadata::PartitionMetadata;
 use crate::store::keys::{RecordKey, StoreKey};
 use crate::store::{Store, StoreError, Tree};
@@ -21,7 +22,11 @@ pub(super) fn rebuild_partition_metadata(
     partition: Partition,
     is_too_old: impl Fn(&Session) -> bool,
 ) -> Result<PartitionMetadata, StoreError> {
-    let mut metadata = PartitionMetadata { needs_digest_rebuild: true, ..PartitionMetadata::default() };
+    let mut metadata = PartitionMetadata {
+        needs_digest_rebuild: true,
+        deleted_expiries: DeletedExpiries::unknown(),
+        ..PartitionMetadata::default()
+    };
     let mut after = None;
     loop {
         let range = RecordKey::range(partition, after);

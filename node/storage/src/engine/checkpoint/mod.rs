@@ -15,6 +15,7 @@ mod records;
 mod replay;
 pub(super) mod rollback;
 mod stored_log;
+mod truncation;
 mod withheld;
 
 use std::sync::Arc;
@@ -70,7 +71,7 @@ impl EngineShared {
         is_idle
             || pacing.timer_ticks_since_checkpoint >= TIMER_TICKS_BETWEEN_CHECKPOINTS_MAX
             || logged_bytes >= dirty_bytes.saturating_mul(CHECKPOINT_AT_LOG_TO_DIRTY_RATIO).min(replayed_bytes_max)
-            || self.log.exceeds_disk_limit()
+            || self.is_log_too_large()
             // Only a checkpoint makes unlogged writes durable, and a node that hands over a partition relies
             // on that.
             || self.partition_states.iter().any(|cell| cell.state.lock().has_unlogged_writes())
@@ -127,7 +128,7 @@ impl EngineShared {
                 .for_each(|cell| self.with_partition_lock(cell, PartitionState::on_checkpoint_synced));
             self.checkpoint_progress_notify.notify_waiters();
         }
-        self.truncate_log().await
+        self.truncate_log(0).await.map(drop)
     }
 
     /// Snapshots the changed records of the next partitions that `partitions` yields. Stops once those
@@ -142,6 +143,7 @@ impl EngineShared {
         let mut bytes = 0;
         for (partition, cell) in partitions {
             let snapshot = self.with_partition_lock(cell, |state| {
+                self.bound_unknown_expiries(state);
                 let mut snapshot = state.start_checkpoint(now, self.config.base_bytes_min)?;
                 let keys = snapshot.dirty_records.iter().map(|record| record.key);
                 snapshot.batch = self.displaced_records.lock().checkpoint(keys);
@@ -155,39 +157,5 @@ impl EngineShared {
             }
         }
         (!group.is_empty()).then_some(group)
-    }
-
-    /// Deletes the oldest log blocks if the log exceeds its size limit. Keeps the blocks that crash recovery
-    /// would need.
-    pub(super) async fn truncate_log_if_too_large(self: &Arc<Self>) -> Result<(), EngineError> {
-        if !self.log.exceeds_disk_limit() {
-            return Ok(());
-        }
-        let _checkpoint_guard = self.checkpoint_lock.lock().await;
-        self.truncate_log().await
-    }
-
-    async fn truncate_log(self: &Arc<Self>) -> Result<(), EngineError> {
-        // Read this before inspecting the partitions. Entries that are appended in the meantime go into this
-        // block or later ones, which are kept.
-        let newest = self.log.newest_block_number().unwrap_or_default();
-        let end = newest.max(self.log.first_unsynced_block());
-        let oldest_needed = self
-            .partition_states
-            .iter()
-            .filter_map(|cell| cell.state.lock().oldest_block_needed_for_recovery())
-            .fold(end, u64::min);
-        let oldest_remaining = self
-            .run_store_operation(move |shared| {
-                shared.store.release_log_blocks_before(oldest_needed)?;
-                shared.log.truncate(&*shared.store, oldest_needed.min(newest))
-            })
-            .await?;
-        if let Some(oldest_remaining) = oldest_remaining {
-            self.partition_states.iter().for_each(|cell| {
-                cell.state.lock().log_entry_locations.remove_entries_before_block(oldest_remaining)
-            });
-        }
-        Ok(())
     }
 }

@@ -26,7 +26,7 @@ use crate::engine::error::EngineError;
 use crate::engine::feeds::commits::CommitRingBuffer;
 use crate::engine::feeds::ended_cache::EndedSessionCache;
 use crate::engine::freshness::CaughtUpStatusExpiry;
-use crate::engine::log::ReplicationLog;
+use crate::engine::log::{LogCapacity, ReplicationLog};
 use crate::engine::partition::idempotency::IdempotencyCache;
 use crate::engine::partition::metadata::{PartitionMetadata, StoredPartition};
 use crate::engine::partition::{PartitionKeyRange, PartitionState};
@@ -85,6 +85,8 @@ impl Engine {
             ),
             logout_and_policy_change_filter,
             log: ReplicationLog::new(&config, block_sizes.clone(), next_block_number, highest_timestamp),
+            log_capacity: Mutex::new(LogCapacity::new(&config, env.clock.monotonic())),
+            purged_until_ms: AtomicU64::new(0),
             recent_local_commits: Arc::new(CommitRingBuffer::new(config.feed_bytes_max)),
             decode_limits: DecodeLimits::default(),
             incomplete_record_fetch_queue: Arc::default(),
@@ -100,10 +102,7 @@ impl Engine {
             redated_record_count: AtomicU64::new(0),
             format_switch: Default::default(),
             format_12: Default::default(),
-            ended_session_cache: EndedSessionCache::new(
-                config.final_bytes_max,
-                expired_session_deletion_cutoff_ms(&config, env.clock.wall_ms()),
-            ),
+            ended_session_cache: EndedSessionCache::new(config.final_bytes_max, config.partition_count),
             unlogged_version_vector_change_count: AtomicU64::new(0),
             deferred_writes: Mutex::new(DeferredWriteQueue::default()),
             future_dated_write_queued_notify: Notify::new(),
@@ -159,12 +158,6 @@ impl EngineShared {
         keys.iter().for_each(|key| self.incomplete_record_fetch_queue.push(*key));
         self.displaced_records.lock().delete_orphans(&keys, &*self.store)
     }
-}
-
-/// Returns the cutoff for deleting expired sessions, in milliseconds since the Unix epoch. Sessions that
-/// expired after the cutoff cannot have been deleted yet.
-fn expired_session_deletion_cutoff_ms(config: &EngineConfig, now_ms: u64) -> u64 {
-    now_ms.saturating_sub(config.removal_margin_ms.saturating_add(config.clock_spread_max_ms()))
 }
 
 /// Returns the timestamp from which the hybrid logical clock resumes after a restart. It is above every

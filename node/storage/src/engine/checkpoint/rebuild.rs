@@ -65,6 +65,7 @@ impl Engine {
                 for partition in shared.config.partitions() {
                     delete_withheld_records(&*shared.store, partition)?;
                 }
+                shared.require_database_purge()?;
                 save_metadata(&*shared.store, &REBUILD_MARKER_KEY, None)
             })
             .await?;

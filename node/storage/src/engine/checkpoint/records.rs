@@ -31,6 +31,9 @@ impl EngineShared {
         on_progress: impl Fn(usize),
     ) -> Result<bool, StoreError> {
         let Some(cell) = self.partition_cell(partition) else { return Ok(true) };
+        if !snapshot.dirty_records.is_empty() {
+            self.require_database_purge()?;
+        }
         snapshot.batch.put(Tree::Partitions, PartitionKey(partition).encode(), snapshot.encoded_metadata);
         let mut records = snapshot.dirty_records.into_iter();
         let mut are_deltas_correct = true;

@@ -76,7 +76,7 @@ impl Engine {
                 );
             });
             shared.namespace_usage_tracker.lock().set_partition_usage(*partition, UsageByNamespace::new());
-            shared.ended_session_cache.remove_partition(*partition, shared.config.partition_count);
+            shared.ended_session_cache.remove_partition(*partition);
             cell.version_vector_advanced_notify.notify_waiters();
         }
         shared.notify_unlogged_vector_change();
@@ -237,8 +237,12 @@ impl EngineShared {
         for partition in before_block.keys() {
             batch.remove(Tree::Partitions, PartitionKey(*partition).encode());
         }
-        self.run_store_operation(move |shared| shared.store.apply(batch).and_then(|()| shared.store.sync()))
-            .await?;
+        self.run_store_operation(move |shared| {
+            shared.require_database_purge()?;
+            shared.store.apply(batch)?;
+            shared.store.sync()
+        })
+        .await?;
         for cell in before_block.keys().filter_map(|partition| self.partition_cell(*partition)) {
             cell.state.lock().mark_disk_cleanup_finished();
             cell.version_vector_advanced_notify.notify_waiters();

@@ -31,9 +31,9 @@ impl Engine {
         }
         let has_changed = shared.with_partition_lock(cell, |state| {
             let has_changed = state.pending_disk_cleanup().is_none()
-                && state
-                    .received_dots
-                    .retire_origins(&origins_to_retire, self.is_policy_and_principal_partition(partition));
+                && shared.adopt_writes_without_entries(state, |dots| {
+                    dots.retire_origins(&origins_to_retire, self.is_policy_and_principal_partition(partition))
+                });
             if has_changed {
                 state.mark_metadata_changed();
             }

@@ -112,12 +112,6 @@ impl EngineShared {
         SessionView::open(state, &self.decode_limits).is_ok_and(|view| !view.has_ended())
     }
 
-    /// Returns the session's expiry time in milliseconds since the Unix epoch, or `None` if it was revoked.
-    fn session_expiry_time_ms(&self, state: &Bytes) -> Option<u64> {
-        let view = SessionView::open(state, &self.decode_limits).ok()?;
-        view.revocation().is_none().then(|| view.expires_at_ms())
-    }
-
     fn should_remove_record(&self, key: Key, state: &Bytes, now_ms: u64) -> bool {
         SessionView::open(state, &self.decode_limits).is_ok_and(|view| {
             matches!(self.choose_sweep_action(key, &view, now_ms), SweepAction::DeleteRecord)
@@ -153,12 +147,7 @@ impl EngineShared {
                             u64::from(self.is_session_content_still_stored(&record)),
                             Ordering::Relaxed,
                         );
-                        if let Some(expired_ms) = self.session_expiry_time_ms(&record) {
-                            // A lapsed session has already lost its content, so prefer the cached state from
-                            // before the lapse.
-                            let last_state = self.ended_session_cache.get(&key).unwrap_or(record);
-                            self.ended_session_cache.insert(key, last_state, Some(expired_ms));
-                        }
+                        self.record_deletion(partition, key, &record);
                         None
                     }
                 };

@@ -3,33 +3,36 @@
 //! A revocation drops a session's content, and the sweep deletes its record. This cache keeps the preceding
 //! state, in memory only. When the cache is full, it evicts the oldest states.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sojourn_model::session::{Key, Partition};
+use sojourn_model::session::{DecodeLimits, Key, Partition, SessionState, SessionView};
 
 use crate::engine::Engine;
+use crate::engine::partition::deleted_expiries::LatestExpiries;
 
 /// The estimated memory that the cache uses for each session in addition to its encoded record, in bytes.
-const ENTRY_OVERHEAD_BYTES: usize = 128;
+const ENTRY_OVERHEAD_BYTES: usize = 192;
+
+/// Sorts the sessions of each partition together.
+type CacheKey = (Partition, Key);
 
 /// A size-limited cache of the states that sessions had just before they were revoked or expired.
 #[derive(Debug)]
 pub(in crate::engine) struct EndedSessionCache {
-    entries: Mutex<EndedSessionCacheState>,
+    entries: Mutex<Entries>,
     cached_bytes_max: usize,
+    partition_count: u32,
 }
 
 #[derive(Debug, Default)]
-struct EndedSessionCacheState {
-    sessions_by_key: BTreeMap<Key, EndedSession>,
-    /// The eviction queue, oldest insertion first. A key appears again if it is reinserted, so each key is
-    /// paired with a number that identifies the insertion.
-    insertion_order: VecDeque<(Key, u64)>,
-    total_insertion_count: u64,
+struct Entries {
+    sessions: BTreeMap<CacheKey, EndedSession>,
+    keys_by_insertion_number: BTreeMap<u64, CacheKey>,
+    insertion_count: u64,
     cached_bytes: usize,
-    expirations_known_since_ms: u64,
+    evicted_expiries: BTreeMap<Partition, LatestExpiries>,
 }
 
 #[derive(Debug)]
@@ -38,7 +41,7 @@ struct EndedSession {
     /// When the session expired, in milliseconds since the Unix epoch. `None` if the session was revoked, or
     /// if its record was not deleted because of expiry.
     expired_at_ms: Option<u64>,
-    insertion_sequence_number: u64,
+    insertion_number: u64,
 }
 
 impl Engine {
@@ -53,136 +56,180 @@ impl Engine {
     /// session key and its expiry time, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn recently_expired_sessions(&self, partition: Partition) -> Vec<(Key, u64)> {
-        self.shared.ended_session_cache.expired_sessions(partition, self.shared.config.partition_count)
+        let entries = self.shared.ended_session_cache.entries.lock();
+        entries
+            .in_partition(partition)
+            .filter_map(|((_, key), ended)| Some((*key, ended.expired_at_ms?)))
+            .collect()
     }
 
-    /// Returns the time after which `recently_expired_sessions` lists every expired session, in milliseconds
-    /// since the Unix epoch. Sessions that expired at or before that time may be missing.
-    #[must_use]
-    pub fn expirations_known_since_ms(&self) -> u64 {
-        self.shared.ended_session_cache.expirations_known_since_ms()
+    /// Unstable. Drops the content of the cached final states that match. A deleted record's state then looks like
+    /// that of a lapsed session, so that its expiry can still be reported.
+    #[doc(hidden)]
+    pub fn forget_ended_states(&self, matches: impl Fn(&Bytes) -> bool) {
+        let cache = &self.shared.ended_session_cache;
+        cache.forget_content(cache.insertion_count(), matches);
     }
 }
 
 impl EndedSessionCache {
     /// Creates an empty cache that uses at most about `cached_bytes_max` bytes.
-    ///
-    /// The cache has no complete record of sessions that expired at or before `expirations_known_since_ms`,
-    /// because they may already have been deleted.
-    pub(in crate::engine) fn new(cached_bytes_max: usize, expirations_known_since_ms: u64) -> Self {
-        Self {
-            entries: Mutex::new(EndedSessionCacheState {
-                expirations_known_since_ms,
-                ..EndedSessionCacheState::default()
-            }),
-            cached_bytes_max,
-        }
+    pub(in crate::engine) fn new(cached_bytes_max: usize, partition_count: u32) -> Self {
+        Self { entries: Mutex::default(), cached_bytes_max, partition_count }
+    }
+
+    fn cache_key(&self, key: &Key) -> CacheKey {
+        (key.partition(self.partition_count), *key)
     }
 
     /// Caches the state that a session had just before it was revoked or expired. `expired_at_ms` is the
     /// expiry time if the session is being deleted because it expired, and `None` otherwise.
     pub(in crate::engine) fn insert(&self, key: Key, last_live_state: Bytes, expired_at_ms: Option<u64>) {
+        let key = self.cache_key(&key);
         let mut entries = self.entries.lock();
-        entries.total_insertion_count += 1;
-        let insertion_sequence_number = entries.total_insertion_count;
+        entries.evict(key);
+        let insertion_number = entries.insertion_count;
+        entries.insertion_count += 1;
         entries.cached_bytes += last_live_state.len() + ENTRY_OVERHEAD_BYTES;
-        entries.insertion_order.push_back((key, insertion_sequence_number));
-        if let Some(replaced) = entries
-            .sessions_by_key
-            .insert(key, EndedSession { last_live_state, expired_at_ms, insertion_sequence_number })
+        entries.keys_by_insertion_number.insert(insertion_number, key);
+        entries.sessions.insert(key, EndedSession { last_live_state, expired_at_ms, insertion_number });
+        while entries.cached_bytes > self.cached_bytes_max
+            && let Some((_, oldest)) = entries.keys_by_insertion_number.pop_first()
         {
-            entries.cached_bytes -= replaced.last_live_state.len() + ENTRY_OVERHEAD_BYTES;
+            entries.evict(oldest);
         }
-        while entries.cached_bytes > self.cached_bytes_max && entries.evict_oldest() {}
-        entries.compact_insertion_order();
     }
 
-    pub(in crate::engine) fn remove_partition(&self, partition: Partition, partition_count: u32) {
+    /// Records that a session's record was deleted. Returns `false` unless a state with this expiry time is cached.
+    pub(super) fn try_mark_expired(&self, key: &Key, expired_at_ms: u64) -> bool {
         let mut entries = self.entries.lock();
-        let EndedSessionCacheState { sessions_by_key, cached_bytes, .. } = &mut *entries;
-        sessions_by_key.retain(|key, ended| {
-            let should_keep = key.partition(partition_count) != partition;
-            *cached_bytes -= if should_keep { 0 } else { ended.last_live_state.len() + ENTRY_OVERHEAD_BYTES };
-            should_keep
-        });
+        let Some(ended) = entries.sessions.get_mut(&self.cache_key(key)) else { return false };
+        let is_same_expiry =
+            SessionView::open(&ended.last_live_state, &DecodeLimits::default()).is_ok_and(|view| {
+                !view.has_ended() && view.has_full_session_state() && view.expires_at_ms() == expired_at_ms
+            });
+        if is_same_expiry {
+            ended.expired_at_ms = Some(expired_at_ms);
+        }
+        is_same_expiry
     }
 
-    /// Returns the state that a session had just before it was revoked or expired, if that state is cached.
-    pub(in crate::engine) fn get(&self, key: &Key) -> Option<Bytes> {
-        self.entries.lock().sessions_by_key.get(key).map(|ended| ended.last_live_state.clone())
+    pub(in crate::engine) fn remove_partition(&self, partition: Partition) {
+        let mut entries = self.entries.lock();
+        let keys: Vec<_> = entries.in_partition(partition).map(|(key, _)| *key).collect();
+        keys.into_iter().for_each(|key| entries.evict(key));
     }
 
-    /// Returns the keys and expiry times of the partition's cached sessions that were deleted after expiring.
-    fn expired_sessions(&self, partition: Partition, partition_count: u32) -> Vec<(Key, u64)> {
-        let entries = self.entries.lock();
-        let ended =
-            entries.sessions_by_key.iter().filter(|(key, _)| key.partition(partition_count) == partition);
-        ended.filter_map(|(key, ended)| Some((*key, ended.expired_at_ms?))).collect()
+    fn get(&self, key: &Key) -> Option<Bytes> {
+        self.entries.lock().sessions.get(&self.cache_key(key)).map(|ended| ended.last_live_state.clone())
     }
 
-    /// Returns how far back the cache's list of expired sessions is complete, in milliseconds since the Unix
-    /// epoch. The cache may lack sessions that expired at or before the returned time.
-    fn expirations_known_since_ms(&self) -> u64 {
-        self.entries.lock().expirations_known_since_ms
+    pub(super) fn has_expiry(&self, key: &Key) -> bool {
+        self.entries
+            .lock()
+            .sessions
+            .get(&self.cache_key(key))
+            .is_some_and(|ended| ended.expired_at_ms.is_some())
+    }
+
+    pub(super) fn latest_evicted_expiry_ms(&self, partition: Partition, namespace: Option<&str>) -> u64 {
+        self.entries.lock().evicted_expiries.get(&partition).map_or(0, |latest| latest.get(namespace))
+    }
+
+    /// Returns how many states have been inserted since startup.
+    pub(in crate::engine) fn insertion_count(&self) -> u64 {
+        self.entries.lock().insertion_count
+    }
+
+    /// Drops the content of the matching states among the first `insertion_count`.
+    pub(in crate::engine) fn forget_content(&self, insertion_count: u64, matches: impl Fn(&Bytes) -> bool) {
+        let mut next = 0;
+        loop {
+            // Logouts need the lock too, so it is released after each state.
+            let mut entries = self.entries.lock();
+            let Some((&number, &key)) = entries.keys_by_insertion_number.range(next..insertion_count).next()
+            else {
+                return;
+            };
+            next = number + 1;
+            if entries.sessions.get(&key).is_some_and(|ended| matches(&ended.last_live_state)) {
+                entries.drop_content(key);
+            }
+        }
     }
 }
 
-impl EndedSessionCacheState {
-    /// Removes obsolete keys from the eviction queue, once they outnumber the cached sessions. A key becomes
-    /// obsolete when its cache entry is replaced or removed. Such keys do not count toward the size limit, so
-    /// eviction alone would not remove them.
-    fn compact_insertion_order(&mut self) {
-        if self.insertion_order.len() > 2 * self.sessions_by_key.len() {
-            self.insertion_order.retain(|(key, serial)| {
-                self.sessions_by_key.get(key).is_some_and(|ended| ended.insertion_sequence_number == *serial)
-            });
+impl Entries {
+    fn in_partition(&self, partition: Partition) -> impl Iterator<Item = (&CacheKey, &EndedSession)> {
+        self.sessions.range((partition, Key([0; 16]))..=(partition, Key([u8::MAX; 16])))
+    }
+
+    fn evict(&mut self, key: CacheKey) {
+        let Some(ended) = self.sessions.remove(&key) else { return };
+        self.keys_by_insertion_number.remove(&ended.insertion_number);
+        self.cached_bytes -= ended.last_live_state.len() + ENTRY_OVERHEAD_BYTES;
+        if let Some(expired_at_ms) = ended.expired_at_ms {
+            let limits = DecodeLimits::default();
+            let view = SessionView::open(&ended.last_live_state, &limits).ok();
+            self.evicted_expiries
+                .entry(key.0)
+                .or_default()
+                .add(view.as_ref().map(SessionView::namespace), expired_at_ms);
         }
     }
 
-    /// Evicts the state that was cached first. Returns `false` if there is nothing left to evict.
-    fn evict_oldest(&mut self) -> bool {
-        let Some((key, serial)) = self.insertion_order.pop_front() else { return false };
-        // A different serial number means that the key was inserted again later, so its current state stays.
-        if self.sessions_by_key.get(&key).is_some_and(|ended| ended.insertion_sequence_number == serial)
-            && let Some(ended) = self.sessions_by_key.remove(&key)
+    fn drop_content(&mut self, key: CacheKey) {
+        // Any other session still has a record, or was revoked and has no expiry to report.
+        if let Some(ended) = self.sessions.get_mut(&key).filter(|ended| ended.expired_at_ms.is_some())
+            && let Some(head) = without_content(&ended.last_live_state)
         {
-            self.cached_bytes -= ended.last_live_state.len() + ENTRY_OVERHEAD_BYTES;
-            self.expirations_known_since_ms =
-                self.expirations_known_since_ms.max(ended.expired_at_ms.unwrap_or_default());
+            self.cached_bytes = self.cached_bytes + head.len() - ended.last_live_state.len();
+            ended.last_live_state = head;
+        } else {
+            self.evict(key);
         }
-        true
     }
+}
+
+fn without_content(state: &Bytes) -> Option<Bytes> {
+    let mut head = SessionView::open(state, &DecodeLimits::default()).ok()?.without_content();
+    if let SessionState::Live(body) = &mut head.root {
+        // Readers would otherwise take it for an empty, anonymous session.
+        body.lapsed.get_or_insert(head.birth.created);
+    }
+    Some(head.encode())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const STATE: &[u8] = &[7; 10];
+
     #[test]
-    fn evicts_oldest_state_and_advances_history_start() {
-        let cache = EndedSessionCache::new(3 * (ENTRY_OVERHEAD_BYTES + 10), 5);
-        let state = Bytes::from_static(&[7; 10]);
+    fn evicted_and_replaced_expiries_are_remembered() {
+        let cache = EndedSessionCache::new(3 * (ENTRY_OVERHEAD_BYTES + STATE.len()), 2);
+        let forgotten_ms = |partition| cache.latest_evicted_expiry_ms(Partition(partition), Some("web"));
         for number in 1..=3 {
-            cache.insert(Key([number; 16]), state.clone(), Some(u64::from(number) * 100));
+            cache.insert(Key([number; 16]), STATE.into(), Some(u64::from(number) * 100));
         }
-        assert_eq!(cache.expirations_known_since_ms(), 5);
-        cache.insert(Key([4; 16]), state.clone(), None);
-        assert_eq!((cache.get(&Key([1; 16])), cache.get(&Key([4; 16]))), (None, Some(state.clone())));
-        assert_eq!(cache.expirations_known_since_ms(), 100);
-        let mut expired = cache.expired_sessions(Partition(0), 1);
-        expired.sort_by_key(|(_, at_ms)| *at_ms);
-        assert_eq!(expired, [(Key([2; 16]), 200), (Key([3; 16]), 300)]);
+        assert_eq!(forgotten_ms(0), 0);
+        cache.insert(Key([4; 16]), STATE.into(), None);
+        assert_eq!((cache.get(&Key([1; 16])), cache.get(&Key([4; 16]))), (None, Some(STATE.into())));
+        assert_eq!(forgotten_ms(0), 100);
+        cache.insert(Key([3; 16]), STATE.into(), None);
+        assert_eq!((forgotten_ms(0), forgotten_ms(1)), (300, 0));
     }
 
     #[test]
     fn reinserting_a_session_counts_its_bytes_once() {
-        let cache = EndedSessionCache::new(2 * (ENTRY_OVERHEAD_BYTES + 10), 0);
+        let cache = EndedSessionCache::new(2 * (ENTRY_OVERHEAD_BYTES + STATE.len()), 1);
         for _ in 0..100 {
-            cache.insert(Key([1; 16]), Bytes::from_static(&[7; 10]), None);
+            cache.insert(Key([1; 16]), STATE.into(), None);
         }
-        assert_eq!(cache.entries.lock().cached_bytes, ENTRY_OVERHEAD_BYTES + 10);
-        assert!(cache.entries.lock().insertion_order.len() <= 2);
-        cache.insert(Key([2; 16]), Bytes::from_static(&[7; 10]), None);
+        assert_eq!(cache.entries.lock().cached_bytes, ENTRY_OVERHEAD_BYTES + STATE.len());
+        assert_eq!(cache.entries.lock().keys_by_insertion_number.len(), 1);
+        cache.insert(Key([2; 16]), STATE.into(), None);
         assert!(cache.get(&Key([1; 16])).is_some());
     }
 }

@@ -4,6 +4,7 @@
 pub(super) mod commits;
 pub(super) mod ended_cache;
 mod endings;
+mod expiries;
 pub(super) mod key_feed;
 mod log;
 

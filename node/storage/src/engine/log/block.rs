@@ -186,7 +186,7 @@ impl LogBlock {
     }
 
     /// Returns the concatenated encodings of the block's entries.
-    pub(super) fn encoded_entries(&self) -> &[u8] {
+    pub(in crate::engine) fn encoded_entries(&self) -> &[u8] {
         &self.encoded_entries
     }
 

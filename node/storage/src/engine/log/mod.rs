@@ -5,6 +5,7 @@
 //! peers that lag slightly.
 
 mod block;
+mod capacity;
 mod index;
 mod position;
 mod writer;
@@ -17,6 +18,7 @@ use tokio::sync::{Notify, watch};
 
 pub use block::LogEntry;
 pub(super) use block::{LogBlock, LogEntryView};
+pub(super) use capacity::LogCapacity;
 pub(super) use index::{ConsecutiveLogEntries, LogIndex};
 pub use position::LogPosition;
 
@@ -72,7 +74,6 @@ pub(super) struct ReplicationLog {
     block_bytes_max: usize,
     unwritten_bytes_max: usize,
     recent_blocks_bytes_max: usize,
-    disk_bytes_max: u64,
 }
 
 impl ReplicationLog {
@@ -111,7 +112,6 @@ impl ReplicationLog {
             block_bytes_max: config.block_bytes_max,
             unwritten_bytes_max: config.log_pending_bytes_max,
             recent_blocks_bytes_max: config.log_memory_bytes_max,
-            disk_bytes_max: config.log_disk_bytes_max,
         }
     }
 
@@ -298,11 +298,6 @@ impl ReplicationLog {
     /// Returns the total bytes written to disk since startup.
     pub(super) fn bytes_written_since_startup(&self) -> u64 {
         self.state.lock().bytes_written_since_startup
-    }
-
-    /// Returns whether the log exceeds its size limit on disk.
-    pub(super) fn exceeds_disk_limit(&self) -> bool {
-        self.state.lock().disk_bytes > self.disk_bytes_max
     }
 
     /// Returns the log's size on disk and the size of its unwritten entries, both in bytes.

@@ -6,7 +6,7 @@ use super::{LogBlock, LogEntryView, LogState, ReplicationLog, read_block};
 use crate::store::keys::{LogBlockKey, StoreKey};
 use crate::store::{Batch, Store, StoreError, Tree};
 
-/// The maximum number of old log blocks to delete in one write batch when the log exceeds its size limit.
+/// The maximum number of old log blocks to delete in one write batch.
 const BLOCK_DELETES_PER_BATCH_MAX: usize = 64;
 
 /// The blocks for the log writer to write next, and whether to sync afterward.
@@ -70,7 +70,8 @@ impl ReplicationLog {
             blocks.bytes_written_since_startup += size;
         }
         let written = job.blocks.last().map(|block| block.number + 1);
-        self.evict_written_blocks(&mut blocks, written.unwrap_or_default());
+        // A block that is not yet on disk must stay cached, because readers have no other source for it.
+        blocks.evict_blocks_below(written.unwrap_or_default(), self.recent_blocks_bytes_max);
         drop(blocks);
         self.writer_progress.send_modify(|progress| {
             progress.first_unwritten_log_block = written.unwrap_or(progress.first_unwritten_log_block);
@@ -78,18 +79,6 @@ impl ReplicationLog {
                 progress.first_unsynced_log_block = progress.first_unwritten_log_block;
             }
         });
-    }
-
-    fn evict_written_blocks(&self, blocks: &mut LogState, written_below: u64) {
-        while blocks.recent_blocks_bytes > self.recent_blocks_bytes_max {
-            let Some(oldest) = blocks.recent_blocks.first_entry() else { break };
-            // A block that is not yet on disk must stay cached, because readers have no other source for it.
-            if *oldest.key() >= written_below {
-                break;
-            }
-            let block = oldest.remove();
-            blocks.recent_blocks_bytes = blocks.recent_blocks_bytes.saturating_sub(block.memory_bytes());
-        }
     }
 
     /// Rewrites a stored log block so that it contains only the entries that match `should_keep`. Must not
@@ -107,7 +96,10 @@ impl ReplicationLog {
         let Some(original) = read_block(store, number)? else { return Ok(()) };
         let mut block = LogBlock::new(number, original.highest_timestamp);
         original.entries().filter(should_keep).for_each(|entry| block.push(entry));
-        let bytes = block.encode();
+        self.replace_block(store, number, block.encode())
+    }
+
+    fn replace_block(&self, store: &dyn Store, number: u64, bytes: Vec<u8>) -> Result<(), StoreError> {
         let mut blocks = self.state.lock();
         if let Some(recent) = blocks.recent_blocks.remove(&number) {
             blocks.recent_blocks_bytes = blocks.recent_blocks_bytes.saturating_sub(recent.memory_bytes());
@@ -121,38 +113,66 @@ impl ReplicationLog {
         store.apply(batch)
     }
 
-    /// Deletes the oldest blocks while the log exceeds its size limit, but keeps `oldest_needed` and all
-    /// later blocks. Returns the number of the oldest remaining block, or `None` if nothing was deleted.
+    /// Deletes the entries of the blocks below `expired_end`, and further blocks while the log exceeds `bytes_max`.
+    /// Keeps `oldest_needed` and all later blocks. If it deleted any entries, returns the block before which none remain.
     pub(in crate::engine) fn truncate(
         &self,
         store: &dyn Store,
         oldest_needed: u64,
+        expired_end: u64,
+        bytes_max: u64,
     ) -> Result<Option<u64>, StoreError> {
-        let mut oldest_remaining = None;
+        // A restart needs the number and the timestamp of the last durable block.
+        let last_synced = self.first_unsynced_block().saturating_sub(1);
+        let mut first_remaining = None;
         loop {
             let mut batch = Batch::default();
             let mut blocks = self.state.lock();
-            while blocks.disk_bytes > self.disk_bytes_max && batch.changes.len() < BLOCK_DELETES_PER_BATCH_MAX
+            while batch.changes.len() < BLOCK_DELETES_PER_BATCH_MAX
+                && let Some((&number, &size)) = blocks.stored_block_sizes.first_key_value()
+                && number < oldest_needed.min(last_synced)
+                && (number < expired_end || blocks.disk_bytes > bytes_max)
             {
-                let Some(oldest) =
-                    blocks.stored_block_sizes.first_entry().filter(|oldest| *oldest.key() < oldest_needed)
-                else {
-                    break;
-                };
-                let (number, size) = oldest.remove_entry();
+                blocks.stored_block_sizes.remove(&number);
                 blocks.disk_bytes -= size;
                 batch.remove(Tree::Log, LogBlockKey(number).encode());
+                first_remaining = Some(number + 1);
             }
-            let first = blocks
-                .stored_block_sizes
-                .first_key_value()
-                .map_or(blocks.open_block.number, |(number, _)| *number);
             drop(blocks);
             if batch.changes.is_empty() {
-                return Ok(oldest_remaining);
+                break;
             }
             store.apply(batch)?;
-            oldest_remaining = Some(first);
+        }
+        if last_synced < expired_end && self.empty_block(store, last_synced)? {
+            first_remaining = Some(expired_end);
+        }
+        self.state.lock().evict_blocks_below(expired_end, 0);
+        Ok(first_remaining)
+    }
+
+    /// Replaces a stored block with an empty one, and returns whether it had entries. The block may be corrupt.
+    fn empty_block(&self, store: &dyn Store, number: u64) -> Result<bool, StoreError> {
+        let blocks = self.state.lock();
+        let empty = LogBlock::new(number, blocks.open_block.highest_timestamp).encode();
+        let has_entries =
+            blocks.stored_block_sizes.get(&number).is_some_and(|size| *size > empty.len() as u64);
+        drop(blocks);
+        if has_entries {
+            self.replace_block(store, number, empty)?;
+        }
+        Ok(has_entries)
+    }
+}
+
+impl LogState {
+    /// Evicts cached blocks below `end`, oldest first, until the cache has shrunk to `bytes_max`.
+    fn evict_blocks_below(&mut self, end: u64, bytes_max: usize) {
+        while self.recent_blocks_bytes > bytes_max
+            && let Some(oldest) = self.recent_blocks.first_entry().filter(|oldest| *oldest.key() < end)
+        {
+            self.recent_blocks_bytes =
+                self.recent_blocks_bytes.saturating_sub(oldest.remove().memory_bytes());
         }
     }
 }

@@ -6,6 +6,7 @@
 //!   byte that is 1 if the digest must be rebuilt, the count and keys of the incomplete records, and the writes
 //!   that records contain ahead of the log.
 //! - Version 3 appends the floors of the retired origins, and their last sequence numbers.
+//! - Version 4 appends the latest expiry times of the deleted records.
 //! - Version 2 marks a released partition that is not yet cleared from the disk. It contains only a block
 //!   number. The partition's entries in earlier log blocks are obsolete.
 //!
@@ -18,13 +19,15 @@ use bytes::Bytes;
 use sojourn_model::session::Key;
 
 use super::ahead_of_log::WritesReceivedAheadOfLog;
+use super::deleted_expiries::DeletedExpiries;
 use super::vectors::ReceivedDots;
 use crate::engine::codec::{ByteReader, MalformedDataError, put_number};
 use crate::engine::digest::PartitionDigest;
 
 const FORMAT_VERSION_WITHOUT_RETIRED_ORIGINS: u8 = 1;
 const FORMAT_VERSION_FOR_MOVED_PARTITION: u8 = 2;
-const FORMAT_VERSION_CURRENT: u8 = 3;
+const FORMAT_VERSION_WITHOUT_EXPIRIES: u8 = 3;
+const FORMAT_VERSION_CURRENT: u8 = 4;
 
 /// The state of a partition as it is recorded on disk.
 #[derive(Debug, PartialEq, Eq)]
@@ -55,6 +58,7 @@ pub(in crate::engine) struct PartitionMetadata {
     pub(in crate::engine) needs_digest_rebuild: bool,
     pub(in crate::engine) incomplete_record_keys: BTreeSet<Key>,
     pub(in crate::engine) writes_awaiting_log_entries: WritesReceivedAheadOfLog,
+    pub(in crate::engine) deleted_expiries: DeletedExpiries,
 }
 
 impl PartitionMetadata {
@@ -64,6 +68,7 @@ impl PartitionMetadata {
         needs_digest_rebuild: bool,
         partial: &BTreeSet<Key>,
         ahead_of_log: &WritesReceivedAheadOfLog,
+        deleted_expiries: &DeletedExpiries,
         now: Duration,
     ) -> Vec<u8> {
         let mut out = vec![FORMAT_VERSION_CURRENT];
@@ -78,6 +83,7 @@ impl PartitionMetadata {
         }
         ahead_of_log.encode(vectors.gap_free_version_vector(), now, &mut out);
         vectors.encode_retired_origins(&mut out);
+        deleted_expiries.encode(&mut out);
         out
     }
 
@@ -89,7 +95,9 @@ impl PartitionMetadata {
         let mut reader = ByteReader::new(Bytes::from(bytes));
         let version = reader.read_byte()?;
         match version {
-            FORMAT_VERSION_CURRENT | FORMAT_VERSION_WITHOUT_RETIRED_ORIGINS => {}
+            FORMAT_VERSION_CURRENT
+            | FORMAT_VERSION_WITHOUT_EXPIRIES
+            | FORMAT_VERSION_WITHOUT_RETIRED_ORIGINS => {}
             FORMAT_VERSION_FOR_MOVED_PARTITION => {
                 let first_log_block_after_move = reader.read_varint()?;
                 return if reader.is_empty() {
@@ -111,9 +119,13 @@ impl PartitionMetadata {
             incomplete_record_keys.insert(reader.read_key()?);
         }
         let writes_awaiting_log_entries = WritesReceivedAheadOfLog::decode(&mut reader)?;
-        if version == FORMAT_VERSION_CURRENT {
+        if version != FORMAT_VERSION_WITHOUT_RETIRED_ORIGINS {
             received_dots.decode_retired_origins(&mut reader)?;
         }
+        let deleted_expiries = match version {
+            FORMAT_VERSION_CURRENT => DeletedExpiries::decode(&mut reader)?,
+            _ => DeletedExpiries::unknown(),
+        };
         if !reader.is_empty() {
             return Err(MalformedDataError);
         }
@@ -123,6 +135,7 @@ impl PartitionMetadata {
             needs_digest_rebuild,
             incomplete_record_keys,
             writes_awaiting_log_entries,
+            deleted_expiries,
         })))
     }
 }

@@ -10,6 +10,7 @@ pub(super) mod ahead_of_log;
 mod cache;
 mod causality;
 mod cold_records;
+pub(super) mod deleted_expiries;
 pub(super) mod deltas;
 mod digest_rebuild;
 mod eviction_history;
@@ -45,6 +46,7 @@ use super::log::LogIndex;
 use ahead_of_log::WritesReceivedAheadOfLog;
 use cache::CacheSlot;
 use cold_records::ColdRecords;
+use deleted_expiries::DeletedExpiries;
 use deltas::{ChangedFieldTracker, ChangedRecordParts};
 use digest_rebuild::DigestRebuild;
 use eviction_history::EvictionHistory;
@@ -107,6 +109,7 @@ pub(super) struct PartitionState {
     /// block number.
     oldest_block_being_checkpointed: Option<u64>,
     pub(super) received_dots: ReceivedDots,
+    pub(super) deleted_expiries: DeletedExpiries,
     writes_received_ahead_of_log: WritesReceivedAheadOfLog,
     pub(super) log_entry_locations: LogIndex,
     pub(super) idempotency_cache: IdempotencyCache,
@@ -152,6 +155,7 @@ impl PartitionState {
             oldest_uncheckpointed_block: None,
             oldest_block_being_checkpointed: None,
             received_dots: metadata.received_dots,
+            deleted_expiries: metadata.deleted_expiries,
             writes_received_ahead_of_log: if sojourn_model::injected_bug!(TokenForgetsAtStart) {
                 WritesReceivedAheadOfLog::default()
             } else {

@@ -92,6 +92,7 @@ impl PartitionState {
             needs_digest_rebuild,
             &self.incomplete_record_keys,
             &self.writes_received_ahead_of_log,
+            &self.deleted_expiries,
             now,
         );
         Some(CheckpointSnapshot { dirty_records, dirty_bytes, encoded_metadata, batch: Batch::default() })

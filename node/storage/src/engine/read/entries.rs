@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use sojourn_model::session::{Origin, Partition};
 
@@ -170,7 +171,12 @@ impl EngineShared {
             return Some(block);
         }
         match self.run_store_operation(move |shared| read_block(&*shared.store, number)).await {
-            Ok(block) => block.map(Arc::new),
+            Ok(block) => block.map(|block| {
+                self.event_counters
+                    .log_read_bytes
+                    .fetch_add(block.encoded_entries().len() as u64, Ordering::Relaxed);
+                Arc::new(block)
+            }),
             Err(error) => {
                 sojourn_base::warn!(block = number, %error, "cannot read a log block");
                 None

@@ -33,6 +33,7 @@ impl Engine {
                     && partition.are_lost_writes_covered_by(&key, vector, now);
                 if was_deleted_by_peer && !sojourn_model::injected_bug!(GoneIsWaitedFor) {
                     partition.abandon_repair(key);
+                    shared.record_unknown_deletions(partition);
                 }
                 (lookup, was_deleted_by_peer)
             };

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use sojourn_model::session::Key;
 
 use crate::engine::disk::salvage::scan_tolerating_corruption;
+use crate::store::keys::RECORDS_UNCHANGED_KEY;
 use crate::store::{Batch, Store, StoreError, Tree};
 
 const DISPLACED_BYTES_MAX: usize = 16 << 20;
@@ -86,7 +87,9 @@ impl DisplacedRecords {
             return Ok(());
         }
         orphans.iter().for_each(|key| drop(self.take(key)));
-        store.apply(self.checkpoint(orphans))
+        let mut batch = self.checkpoint(orphans);
+        batch.remove(Tree::Meta, RECORDS_UNCHANGED_KEY);
+        store.apply(batch)
     }
 }
 

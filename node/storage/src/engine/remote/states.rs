@@ -137,7 +137,9 @@ impl Engine {
                 let last_assigned_seq = state.last_assigned_seq(&local_origin);
                 whole.dots.entry(local_origin).and_modify(|seq| *seq = last_assigned_seq.min(*seq));
                 whole.dots.retain(|_, seq| *seq > 0);
-                state.received_dots.mark_transferred_writes_received(&whole);
+                shared.adopt_writes_without_entries(state, |dots| {
+                    dots.mark_transferred_writes_received(&whole)
+                });
                 state.mark_metadata_changed();
             });
             cell.version_vector_advanced_notify.notify_waiters();

@@ -23,7 +23,7 @@ use sojourn_base::env::{Rng, SharedRng};
 use zeroize::Zeroizing;
 
 use super::keys::{DISK_FORMAT_VERSION, DataKeySalts, FormatVersion, StoreMetadataValue, WrappedKeys};
-use super::{Batch, BatchParts, KeyValuePair, Store, StoreError, Tree};
+use super::{Batch, BatchParts, KeyValuePair, PurgeProgress, Store, StoreError, Tree};
 pub use disk_key::DiskKeys;
 
 const CIPHERTEXT_FORMAT_VERSION: u8 = 1;
@@ -226,6 +226,18 @@ impl Store for EncryptedStore {
 
     fn release_log_blocks_before(&self, block: u64) -> Result<(), StoreError> {
         self.inner.release_log_blocks_before(block)
+    }
+
+    fn purge_log(&self) -> Result<(), StoreError> {
+        self.inner.purge_log()
+    }
+
+    fn purge_position(&self) -> Result<u64, StoreError> {
+        self.inner.purge_position()
+    }
+
+    fn purge_before(&self, position: u64) -> Result<PurgeProgress, StoreError> {
+        self.inner.purge_before(position)
     }
 
     fn corrupt_database_count(&self) -> Result<u64, StoreError> {

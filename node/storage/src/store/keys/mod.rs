@@ -38,7 +38,8 @@ pub use crate::compat::store_keys::*;
 ///   encoding of records, and therefore replication, is unchanged.
 /// - Format 10 adds sorted sets, large sets and short session IDs, which an earlier release would misread.
 /// - Format 11 adds the cluster's access rules. An earlier release would ignore them, and accept revoked API keys.
-/// - Format 12 adds erasures, and the principal in the log entry that ends a session.
+/// - Format 12 adds erasures, and the principal in the log entry that ends a session. A partition's metadata
+///   records the latest expiry of its deleted records.
 pub const DISK_FORMAT_VERSION: u32 = 12;
 
 /// A key of [`Tree::Meta`] that exists from a repair that could not determine which records were lost, until the node has
@@ -47,6 +48,12 @@ pub(crate) const REBUILD_MARKER_KEY: [u8; 1] = [14];
 
 /// The key of [`Tree::Meta`] that records which nodes of the region have missed writes.
 pub(crate) const BACKLOGS_KEY: [u8; 1] = [15];
+
+/// The key of [`Tree::Meta`] that records what has been purged, and when the log's blocks were written.
+pub(crate) const PURGE_SCHEDULE_KEY: [u8; 1] = [16];
+
+/// A key of [`Tree::Meta`] that exists from the start of a database purge until the next change to a stored record.
+pub(crate) const RECORDS_UNCHANGED_KEY: [u8; 1] = [17];
 
 /// The format version that [`prepend_version_byte`] puts at the start of a stored value.
 pub const VALUE_FORMAT_VERSION: u8 = 1;

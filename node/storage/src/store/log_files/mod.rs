@@ -5,10 +5,11 @@
 //! log/00000000000000004711   the next file, started when the previous one was full
 //! ```
 //!
-//! Writes are appended to the newest file, and written data is never modified. Rewriting or removing a block
+//! Writes are appended to the newest file, and live blocks are never modified. Rewriting or removing a block
 //! appends another frame. The oldest file is deleted once it has no live blocks. Files are deleted strictly
 //! oldest first, so an old version of a block cannot reappear after a restart.
 
+mod erase;
 mod frame;
 mod open;
 mod tree;
@@ -58,6 +59,8 @@ struct LogFileUsage {
     /// The number of replication log blocks in this file that are still in use. A block no longer counts once
     /// it is removed or replaced by a newer copy.
     live_block_count: usize,
+    /// The removed and replaced blocks whose content may still be in this file.
+    dead_blocks: Vec<BlockLocation>,
 }
 
 /// The location of a block within the log files.
@@ -76,23 +79,16 @@ impl LogFiles {
             let Some(location) = self.state.lock().block_locations.get(&number).copied() else {
                 return Ok(None);
             };
-            match self.read_block_with_checksum(location) {
-                Ok(read) => {
-                    return frame::verify_and_strip_checksum(read)
-                        .map(Some)
-                        .ok_or_else(|| corrupt_block_error(number));
+            let error = match self.read_block_with_checksum(location).map(frame::verify_and_strip_checksum) {
+                Ok(Some(block)) => return Ok(Some(block)),
+                Err(error) if error.kind() != ErrorKind::UnexpectedEof => {
+                    io_error_mapper("reading the log")(error)
                 }
-                // The file may have been deleted since the lookup. In that case, the block was rewritten or
-                // removed, so look it up again.
-                Err(error) if error.kind() == ErrorKind::NotFound => {
-                    if self.state.lock().block_locations.get(&number) == Some(&location) {
-                        return Err(io_error_mapper("reading the log")(error));
-                    }
-                }
-                Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
-                    return Err(corrupt_block_error(number));
-                }
-                Err(error) => return Err(io_error_mapper("reading the log")(error)),
+                Ok(None) | Err(_) => corrupt_block_error(number),
+            };
+            // If the block was rewritten or removed since the lookup, it may have been erased, or its file deleted.
+            if self.state.lock().block_locations.get(&number) == Some(&location) {
+                return Err(error);
             }
         }
     }
@@ -145,6 +141,12 @@ impl LogFiles {
             };
             size.size_bytes += (header_len + length_bytes + checksum_len) as u64;
             state.set_block_location(*block_number, block.is_some().then_some(location));
+        }
+        // A rewritten block must be durable before the file with its previous version is deleted.
+        let frees_file =
+            state.files_by_number.values().next().is_some_and(|oldest| oldest.live_block_count == 0);
+        if frees_file && changes.iter().any(|(_, block)| block.is_some()) {
+            file.sync_data().map_err(io_error_mapper("syncing the log"))?;
         }
         self.delete_obsolete_files(&mut state)
     }
@@ -230,8 +232,11 @@ impl LogFilesState {
             Some(location) => self.block_locations.insert(number, location),
             None => self.block_locations.remove(&number),
         };
-        if let Some(size) = before.and_then(|before| self.files_by_number.get_mut(&before.file_number)) {
-            size.live_block_count -= 1;
+        if let Some(before) = before
+            && let Some(usage) = self.files_by_number.get_mut(&before.file_number)
+        {
+            usage.live_block_count -= 1;
+            usage.dead_blocks.push(before);
         }
     }
 }

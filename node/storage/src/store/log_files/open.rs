@@ -31,7 +31,7 @@ impl LogFiles {
             let bytes = fs::read(log.file_path(number)).map_err(io_error_mapper("reading the log"))?;
             state
                 .files_by_number
-                .insert(number, LogFileUsage { size_bytes: bytes.len() as u64, live_block_count: 0 });
+                .insert(number, LogFileUsage { size_bytes: bytes.len() as u64, ..LogFileUsage::default() });
             frames.extend(frame::scan_frames(&bytes).into_iter().map(|found| (number, found)));
         }
         if let Some(torn_index) = find_torn_tail(&frames) {

@@ -8,6 +8,7 @@ use sojourn_base::env::Environment;
 use tokio_util::sync::CancellationToken;
 
 use super::directory::DatabaseRole;
+use super::purge::PurgeStage;
 use super::segments::{CleaningRound, Relocation, SegmentWriter};
 use super::{SledStore, StoreConfig};
 use crate::store::StoreError;
@@ -56,17 +57,22 @@ fn size_limit(live_bytes: u64, compacted_disk_bytes: u64, config: &StoreConfig) 
 pub(super) struct MaintenanceState {
     pub(super) round: Option<CleaningRound>,
     relocation: Option<Relocation>,
+    /// Other maintenance waits for a purge, which also compacts and shrinks the database.
+    pub(super) purge: Option<PurgeStage>,
 }
 
 impl SledStore {
     /// Performs one step of a compaction, if one is needed. Blocks on disk I/O.
     pub fn run_maintenance_step(&self) -> Result<MaintenanceProgress, StoreError> {
         let mut state = self.maintenance.lock();
+        if state.purge.is_some() {
+            return Ok(MaintenanceProgress::Idle);
+        }
         if state.round.is_none() {
             state.round = self.write(|writer| Ok(self.plan_round(writer)))?;
         }
         if state.round.is_none() {
-            return self.write(|writer| self.shrink_file(&mut state, writer));
+            return self.shrink_file(&mut state).map_err(|error| self.fail_database(error));
         }
         self.advance_round(&mut state)
     }
@@ -75,6 +81,8 @@ impl SledStore {
     /// concurrently.
     pub fn compact(&self) -> Result<(), StoreError> {
         let mut state = self.maintenance.lock();
+        // This cancels the copy of a purge, which then starts over.
+        state.purge = None;
         state.round = Some(CleaningRound::new(&self.segments.writer(), 0));
         while self.advance_round(&mut state)? == MaintenanceProgress::Working {}
         Ok(())
@@ -90,27 +98,32 @@ impl SledStore {
     }
 
     /// Returns space to the file system after most of the data was deleted.
-    fn shrink_file(
-        &self,
-        state: &mut MaintenanceState,
-        writer: &mut SegmentWriter<'_>,
-    ) -> Result<MaintenanceProgress, StoreError> {
-        let bytes_max = 2 * writer.stored_bytes() + UNUSED_FILE_BYTES_MAX;
+    fn shrink_file(&self, state: &mut MaintenanceState) -> Result<MaintenanceProgress, StoreError> {
+        let bytes_max = 2 * self.segments.writer().stored_bytes() + UNUSED_FILE_BYTES_MAX;
         // The copy must not fill the disk.
         if self.segments.file_bytes()? <= bytes_max.max(self.config.compaction_bytes_min)
             || state.relocation.is_none() && self.directory.free_bytes()? < bytes_max
         {
             return self.cancel_relocation(state).map(|()| MaintenanceProgress::Idle);
         }
-        let start = || Relocation::start(writer, &self.directory, self.config.cache_bytes);
-        let mut relocation = state.relocation.take().map_or_else(start, Ok)?;
-        if !relocation.step(writer, &self.directory, self.config.compaction_step_bytes)? {
-            state.relocation = Some(relocation);
-        }
-        Ok(MaintenanceProgress::Working)
+        self.advance_relocation(state).map(|_| MaintenanceProgress::Working)
     }
 
-    fn cancel_relocation(&self, state: &mut MaintenanceState) -> Result<(), StoreError> {
+    /// Starts or continues the move to a new database, and returns whether it has finished.
+    pub(super) fn advance_relocation(&self, state: &mut MaintenanceState) -> Result<bool, StoreError> {
+        let replaced = self.write(|writer| {
+            let start = || Relocation::start(writer, &self.directory, self.config.cache_bytes);
+            let mut relocation = state.relocation.take().map_or_else(start, Ok)?;
+            let replaced = relocation.step(writer, &self.directory, self.config.compaction_step_bytes)?;
+            // After a failed rename, the next start needs the new database, so it must not be canceled.
+            state.relocation = replaced.is_none().then_some(relocation);
+            Ok(replaced)
+        })?;
+        let Some(replaced) = replaced else { return Ok(false) };
+        replaced.delete(&self.directory).map(|()| true)
+    }
+
+    pub(super) fn cancel_relocation(&self, state: &mut MaintenanceState) -> Result<(), StoreError> {
         if state.relocation.take().is_some() {
             remove_if_present(&self.directory.database_path(DatabaseRole::Unfinished))?;
         }

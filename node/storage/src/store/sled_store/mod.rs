@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `segments` | Packs all trees except the replication log into large sled values. Start here. |
 //! | `maintenance` | Decides when to clean old segments. |
+//! | `purge` | Erases outdated values from the files. |
 //! | `recovery` | Verifies the database at startup, and repairs it. |
 //! | `migration` | Converts the databases of earlier releases. |
 //! | `database`, `directory` | Wrap sled and the data directory. |
@@ -16,6 +17,7 @@ mod directory;
 mod maintenance;
 mod migration;
 mod progress;
+mod purge;
 mod recovery;
 mod segments;
 
@@ -36,7 +38,7 @@ use self::recovery::identity;
 use self::recovery::log_range::LogRangeFile;
 use self::segments::{SegmentLog, SegmentWriter, StoredValue};
 use super::log_files::LogFiles;
-use super::{Batch, BatchParts, KeyValuePair, Store, StoreConfig, StoreError, Tree};
+use super::{Batch, BatchParts, KeyValuePair, PurgeProgress, Store, StoreConfig, StoreError, Tree};
 
 /// A persistent store in one data directory, based on sled.
 ///
@@ -250,6 +252,21 @@ impl Store for SledStore {
 
     fn check_health(&self) -> Result<(), StoreError> {
         self.database_failure.get().or(self.log_failure.get()).cloned().map_or(Ok(()), Err)
+    }
+
+    fn purge_log(&self) -> Result<(), StoreError> {
+        self.write_log(LogFiles::erase_dead_blocks)
+    }
+
+    fn purge_position(&self) -> Result<u64, StoreError> {
+        self.write(|writer| {
+            writer.sync(&self.directory.database_path(DatabaseRole::Current))?;
+            Ok(writer.open_segment_number())
+        })
+    }
+
+    fn purge_before(&self, position: u64) -> Result<PurgeProgress, StoreError> {
+        self.run_purge_step(position)
     }
 
     fn corrupt_database_count(&self) -> Result<u64, StoreError> {

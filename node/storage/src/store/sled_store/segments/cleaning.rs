@@ -26,11 +26,16 @@ impl CleaningRound {
     pub(in crate::store) fn new(writer: &SegmentWriter<'_>, target_bytes: u64) -> Self {
         Self {
             target_bytes,
-            end: writer.log.memory.read().open_segment.number,
+            end: writer.open_segment_number(),
             upcoming_key_lists: VecDeque::new(),
             stored_bytes_after_last_step: writer.stored_bytes(),
             undeleted_bytes: 0,
         }
+    }
+
+    /// Returns a round that cleans all segments below `end`.
+    pub(in crate::store) fn up_to(writer: &SegmentWriter<'_>, end: u64) -> Self {
+        Self { end: end.min(writer.open_segment_number()), ..Self::new(writer, 0) }
     }
 
     /// Cleans at least `step_bytes`, and returns whether the round has finished.

@@ -10,11 +10,25 @@ use super::pages::{self, PageWriter};
 use crate::store::StoreError;
 use crate::store::files::remove_if_present;
 
+/// A step also copies this multiple of what was written since the previous one, so that writes cannot outrun it.
+const COPIED_BYTES_PER_WRITTEN_BYTE: u64 = 3;
+
 /// Segments keep their numbers and never change, so the index stays valid. Nothing may be cleaned meanwhile.
 pub(in crate::store) struct Relocation {
     target: Arc<SledDatabase>,
     pages: PageWriter,
     next: u64,
+    stored_bytes_at_last_step: u64,
+}
+
+pub(in crate::store) struct ReplacedDatabase(Arc<SledDatabase>);
+
+impl ReplacedDatabase {
+    /// Deleting a large file can take seconds, so the caller should not block writes meanwhile.
+    pub(in crate::store) fn delete(self, directory: &DataDirectory) -> Result<(), StoreError> {
+        drop(self.0);
+        remove_if_present(&directory.database_path(DatabaseRole::Replaced))
+    }
 }
 
 impl Relocation {
@@ -24,21 +38,28 @@ impl Relocation {
         cache_bytes: u64,
     ) -> Result<Self, StoreError> {
         let target = SledDatabase::open(&directory.database_path(DatabaseRole::Unfinished), cache_bytes)?;
-        Ok(Self { target: target.into(), pages: PageWriter::default(), next: writer.state.oldest_in_use })
+        Ok(Self {
+            target: target.into(),
+            pages: PageWriter::default(),
+            next: writer.state.oldest_in_use,
+            stored_bytes_at_last_step: writer.stored_bytes(),
+        })
     }
 
-    /// Copies about `step_bytes`, and returns whether the new database has replaced the old one.
+    /// Copies at least `step_bytes`. Returns the old database once the new one has replaced it.
     pub(in crate::store) fn step(
         &mut self,
         writer: &mut SegmentWriter<'_>,
         directory: &DataDirectory,
         step_bytes: u64,
-    ) -> Result<bool, StoreError> {
-        let end = writer.log.memory.read().open_segment.number;
+    ) -> Result<Option<ReplacedDatabase>, StoreError> {
+        let end = writer.open_segment_number();
+        let written_bytes = writer.stored_bytes().saturating_sub(self.stored_bytes_at_last_step);
+        self.stored_bytes_at_last_step = writer.stored_bytes();
         let mut copied_bytes = 0;
         while self.next < end {
-            if copied_bytes >= step_bytes {
-                return Ok(false);
+            if copied_bytes >= step_bytes + written_bytes * COPIED_BYTES_PER_WRITTEN_BYTE {
+                return Ok(None);
             }
             let segment = pages::read_segment(&writer.log.database(), self.next)?.unwrap_or_default();
             copied_bytes += self.pages.append(&self.target, self.next, &segment)?;
@@ -50,9 +71,7 @@ impl Relocation {
         directory.rename_database(DatabaseRole::Unfinished, DatabaseRole::Current)?;
         let replaced = std::mem::replace(&mut *writer.log.database.lock(), self.target.clone());
         writer.state.pages = std::mem::take(&mut self.pages);
-        drop(replaced);
-        remove_if_present(&directory.database_path(DatabaseRole::Replaced))?;
-        Ok(true)
+        Ok(Some(ReplacedDatabase(replaced)))
     }
 
     /// Leaves one database after a crash in the last step, in which both are complete.

@@ -38,6 +38,10 @@ impl SegmentWriter<'_> {
         self.state.stored_bytes
     }
 
+    pub(in crate::store) fn open_segment_number(&self) -> u64 {
+        self.log.memory.read().open_segment.number
+    }
+
     /// Adds changes to the current batch. Reads see them immediately.
     pub(in crate::store) fn extend_batch(&mut self, part: Batch) -> Result<(), StoreError> {
         if part.changes.iter().any(|(_, key, _)| key.len() > KEY_BYTES_MAX) {

@@ -1,0 +1,170 @@
+//! Decides how large the log may be, and estimates how long it keeps a write.
+
+use std::time::Duration;
+
+use crate::engine::shared::EngineShared;
+use crate::engine::{Engine, EngineConfig};
+
+/// Startup reads the whole log, so it grows automatically only up to this size.
+const AUTOMATIC_BYTES_MAX: u64 = 2 << 30;
+/// The log may use the spare disk space divided by this value. Nodes that share a volume see each other's logs as used.
+const SPARE_SPACE_DIVISOR: u64 = 8;
+/// The log's indexes may use the cache size divided by this value.
+const INDEX_MEMORY_DIVISOR: u64 = 16;
+/// The index memory per block, at its peak during startup. Each sync ends a block, so blocks can be tiny.
+const INDEX_BYTES_PER_BLOCK: u64 = 192;
+/// An entry has about 128 bytes or more, and needs about 4 bytes of index memory.
+const LOG_BYTES_PER_INDEX_BYTE: u64 = 32;
+/// The write rate is averaged over one to two such periods.
+const RATE_PERIOD: Duration = Duration::from_secs(300);
+
+#[derive(Clone, Copy)]
+struct RateSample {
+    at: Duration,
+    written_bytes: u64,
+}
+
+pub(in crate::engine) struct LogCapacity {
+    pub(in crate::engine) retention_ms_max: u64,
+    limit_bytes: u64,
+    may_grow: bool,
+    older_sample: RateSample,
+    newer_sample: RateSample,
+}
+
+impl LogCapacity {
+    pub(in crate::engine) fn new(config: &EngineConfig, now: Duration) -> Self {
+        let sample = RateSample { at: now, written_bytes: 0 };
+        Self {
+            retention_ms_max: u64::MAX,
+            limit_bytes: config.log_disk_bytes_max,
+            may_grow: false,
+            older_sample: sample,
+            newer_sample: sample,
+        }
+    }
+
+    pub(in crate::engine) fn limit_bytes(&self) -> u64 {
+        self.limit_bytes
+    }
+
+    fn add_sample(&mut self, sample: RateSample) {
+        if sample.at.saturating_sub(self.newer_sample.at) >= RATE_PERIOD {
+            self.older_sample = std::mem::replace(&mut self.newer_sample, sample);
+        }
+    }
+
+    fn retention_ms(&self, now: RateSample) -> u64 {
+        let elapsed_ms = now.at.saturating_sub(self.older_sample.at).as_millis();
+        let written_bytes = now.written_bytes.saturating_sub(self.older_sample.written_bytes);
+        let by_size = (u128::from(self.limit_bytes) * elapsed_ms).checked_div(written_bytes.into());
+        by_size.and_then(|ms| u64::try_from(ms).ok()).unwrap_or(u64::MAX).min(self.retention_ms_max)
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Usage {
+    log_bytes: u64,
+    block_count: u64,
+    directory_bytes: u64,
+    free_bytes: u64,
+}
+
+impl Usage {
+    fn automatic_limit_bytes(self, cache_bytes: u64) -> u64 {
+        // A purge or a repair needs room for a copy of the database.
+        let database_bytes = self.directory_bytes.saturating_sub(self.log_bytes);
+        let spare_bytes = self.free_bytes.saturating_add(self.log_bytes).saturating_sub(2 * database_bytes);
+        let block_bytes = self.log_bytes.checked_div(self.block_count).unwrap_or(64 << 10);
+        let index_bytes_per_block = INDEX_BYTES_PER_BLOCK + block_bytes / LOG_BYTES_PER_INDEX_BYTE;
+        let blocks_max = cache_bytes / INDEX_MEMORY_DIVISOR / index_bytes_per_block;
+        (spare_bytes / SPARE_SPACE_DIVISOR)
+            .min(blocks_max.saturating_mul(block_bytes))
+            .min(AUTOMATIC_BYTES_MAX)
+    }
+}
+
+#[doc(hidden)]
+impl Engine {
+    /// Unstable. Lets the log exceed `log_disk_bytes_max` while disk space and memory are plentiful. Call this before
+    /// starting the workers. Blocks on disk I/O.
+    pub fn allow_log_growth(&self) {
+        self.shared.log_capacity.lock().may_grow = true;
+        self.shared.update_log_limit();
+    }
+
+    /// Unstable. Returns the current size limit of the log on disk.
+    #[must_use]
+    pub fn log_limit_bytes(&self) -> u64 {
+        self.shared.log_capacity.lock().limit_bytes
+    }
+
+    /// Unstable. Returns how long the log keeps a write at the recent write rate. It is below the age limit.
+    #[must_use]
+    pub fn log_retention_ms(&self) -> u64 {
+        let now = self.shared.sample_log_rate();
+        self.shared.log_capacity.lock().retention_ms(now)
+    }
+}
+
+impl EngineShared {
+    /// Returns the log's new size limit. Blocks on disk I/O.
+    pub(in crate::engine) fn update_log_limit(&self) -> u64 {
+        let may_grow = self.log_capacity.lock().may_grow;
+        let usage = may_grow.then(|| self.measure_usage()).flatten();
+        let sample = self.sample_log_rate();
+        let mut capacity = self.log_capacity.lock();
+        capacity.add_sample(sample);
+        if let Some(usage) = usage {
+            let automatic_bytes = usage.automatic_limit_bytes(self.config.cache_bytes_max() as u64);
+            capacity.limit_bytes = automatic_bytes.max(self.config.log_disk_bytes_max);
+        }
+        capacity.limit_bytes
+    }
+
+    fn sample_log_rate(&self) -> RateSample {
+        RateSample { at: self.env.clock.monotonic(), written_bytes: self.log.bytes_written_since_startup() }
+    }
+
+    /// A failed measurement, for example without a free file descriptor, only leaves the limit unchanged.
+    fn measure_usage(&self) -> Option<Usage> {
+        let free_bytes = self.store.free_bytes().ok()??;
+        let directory_bytes = self.store.disk_bytes().ok()?;
+        let log = self.log.state.lock();
+        Some(Usage {
+            log_bytes: log.disk_bytes,
+            block_count: log.stored_block_sizes.len() as u64,
+            directory_bytes,
+            free_bytes,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GIB: u64 = 1 << 30;
+
+    #[test]
+    fn automatic_limit_follows_the_scarcest_resource() {
+        let ample =
+            Usage { log_bytes: GIB, block_count: 20_000, directory_bytes: 2 * GIB, free_bytes: 100 * GIB };
+        assert_eq!(ample.automatic_limit_bytes(4 * GIB), 2 * GIB);
+        assert_eq!(Usage { free_bytes: 5 * GIB, ..ample }.automatic_limit_bytes(4 * GIB), GIB / 2);
+        assert_eq!(Usage { free_bytes: 0, ..ample }.automatic_limit_bytes(4 * GIB), 0);
+        assert!(ample.automatic_limit_bytes(GIB / 8) < GIB / 4);
+        assert!(Usage { block_count: 8_000_000, ..ample }.automatic_limit_bytes(4 * GIB) < GIB / 4);
+    }
+
+    #[test]
+    fn retention_follows_the_recent_rate() {
+        let mut capacity = LogCapacity::new(&EngineConfig::default(), Duration::ZERO);
+        capacity.retention_ms_max = 9_000_000;
+        let sample = |periods| RateSample { at: RATE_PERIOD * periods, written_bytes: 128 << 20 };
+        assert_eq!(capacity.retention_ms(sample(1)), 600_000);
+        capacity.add_sample(sample(1));
+        capacity.add_sample(sample(2));
+        assert_eq!(capacity.retention_ms(sample(2)), 9_000_000);
+    }
+}
