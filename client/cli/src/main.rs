@@ -110,6 +110,7 @@ async fn run_command(cli: Cli, selector: Option<ClusterSelector>, output: &Outpu
         Command::Keys(command) => commands::keys::run(&resolve_target()?, command, output).await,
         Command::Import(ImportCommand::Redis(args)) => migration::import(args, output).await,
         Command::Export(ExportCommand::Redis(args)) => migration::export(args, output).await,
+        Command::Forward(args) => commands::forward::run(&resolve_target()?, args, output).await,
         Command::Archive(args) => commands::archive::run(&resolve_target()?, args, output).await,
         Command::Explain(args) => commands::explain::run(&resolve_target()?, args, output).await,
         Command::Status(args) => commands::status::run(&resolve_target()?, args, output).await,

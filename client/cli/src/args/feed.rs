@@ -20,7 +20,7 @@ pub(crate) struct ChangeFeedSourceArgs {
     pub(crate) feed_connection: FeedConnectionArgs,
 }
 
-/// The `--region` and `--timeout` options of `sojourn watch`, `sojourn archive` and `sojourn explain`.
+/// The `--region` and `--timeout` options of `sojourn explain` and the commands that read the change feed.
 #[derive(Args, Debug)]
 pub(crate) struct FeedConnectionArgs {
     /// Region to send requests to [default: the first that responds].
@@ -37,13 +37,17 @@ pub(crate) struct FeedConnectionArgs {
 Examples:
   sojourn watch default
   sojourn watch shop --principal alice --values
-  sojourn watch shop --cursor shop.cursor --json | my-indexer
+  sojourn watch shop --cursor shop.cursor --json
+  sojourn watch shop --states --values
   sojourn watch shop --count 10 --region us
 
 Each line shows the time, the region that made the write, the session key, the principal and the
 event. The session key identifies a session across events, but it cannot be used as a session
 ID. With --cursor, the feed position is saved after each batch of events, and the next run
-resumes from it.")]
+resumes from it. If the output fails, the command exits without saving the position.
+
+A pipe cannot acknowledge events, so a consumer that crashes loses those that it has read but not
+yet processed. For at-least-once delivery, use `sojourn forward`.")]
 pub(crate) struct WatchArgs {
     /// The namespace whose events are printed, and the region to read them from.
     #[command(flatten)]
@@ -57,6 +61,9 @@ pub(crate) struct WatchArgs {
     /// Include the written values in the events.
     #[arg(long)]
     pub(crate) values: bool,
+    /// Print all live sessions, and then each session's current state whenever it changes.
+    #[arg(long, conflicts_with_all = ["principal", "session"])]
+    pub(crate) states: bool,
     /// File in which to save the feed position, and from which to resume.
     #[arg(long, value_name = "FILE")]
     pub(crate) cursor: Option<PathBuf>,
@@ -78,6 +85,7 @@ Examples:
 Writes revoked and expired sessions to ended-000001.jsonl, ended-000002.jsonl and so on. Each
 line is a JSON object with the session key, the principal, when and why the session ended, and
 its final state if the nodes still have it. A \"missed\" event marks a gap in the change feed.
+An \"erased\" event has the hash of an erased principal, whose earlier lines you must delete.
 
 The feed position is saved in the file `cursor` in the same directory, and the next run resumes
 from it. If this command crashes, the last few sessions may be archived twice.")]

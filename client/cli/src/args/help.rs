@@ -12,7 +12,7 @@ use super::Cli;
 /// is in one section.
 pub(super) const COMMANDS_BY_HELP_HEADING: [(&str, &[&str]); 7] = [
     ("Try it locally", &["demo", "up", "link"]),
-    ("Sessions", &["session", "principal", "policy", "watch", "explain", "archive"]),
+    ("Sessions", &["session", "principal", "policy", "watch", "forward", "explain", "archive"]),
     ("Monitoring", &["status", "doctor", "top", "members", "layout"]),
     ("Cluster management", &["prepare", "context", "node", "region", "size", "kubernetes"]),
     ("Backup and migration", &["backup", "restore", "namespace", "import", "export"]),

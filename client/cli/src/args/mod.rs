@@ -7,6 +7,7 @@ mod backup;
 mod cluster;
 mod directory;
 mod feed;
+mod forward;
 mod grants;
 mod help;
 mod import;
@@ -35,6 +36,7 @@ pub(crate) use self::backup::{BackupArgs, RestoreArgs};
 pub(crate) use self::cluster::{DemoArgs, LinkCommand, NodeCommand, NodeSelectionArgs, StatusArgs, UpArgs};
 pub(crate) use self::directory::{PolicyArgs, PolicyCommand, PolicySetArgs, PrincipalArgs, PrincipalCommand};
 pub(crate) use self::feed::{ArchiveArgs, ExplainArgs, FeedConnectionArgs, WatchArgs};
+pub(crate) use self::forward::ForwardArgs;
 pub(crate) use self::grants::{AccessCommand, AccessTestArgs};
 pub(crate) use self::help::build_cli_parser;
 pub(crate) use self::import::{
@@ -143,6 +145,8 @@ pub(crate) enum Command {
     Export(ExportCommand),
     /// Stream a namespace's session events.
     Watch(WatchArgs),
+    /// Send session events to Kafka, PostgreSQL or a webhook.
+    Forward(ForwardArgs),
     /// Write the final contents of ended sessions to files.
     Archive(ArchiveArgs),
     /// Show a session's writes and the state of each replica.

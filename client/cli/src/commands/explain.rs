@@ -4,6 +4,7 @@ use serde_json::{Value as Json, json};
 use sojourn_client::feed_types::{
     Comparison, ExplainResponse, KnownWrite, Liveness, ReplicaState, Verdict, WriteKind,
 };
+use sojourn_forward::json::to_hex;
 use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table, format_byte_size};
@@ -31,7 +32,7 @@ pub(crate) async fn run(
 }
 
 fn print_explanation(explanation: &ExplainResponse, output: &Output) {
-    output.print_line(format!("{} (partition {})", feed::to_hex(&explanation.key), explanation.partition));
+    output.print_line(format!("{} (partition {})", to_hex(&explanation.key), explanation.partition));
     let liveness_text = match explanation.liveness() {
         Liveness::Revoked => "permanently revoked".to_owned(),
         Liveness::Expired => format!("expired at {}", format_datetime(explanation.expires_at_ms)),
@@ -164,7 +165,7 @@ fn explanation_to_json(explanation: &ExplainResponse) -> Json {
         })
     });
     json!({
-        "key": feed::to_hex(&explanation.key), "partition": explanation.partition,
+        "key": to_hex(&explanation.key), "partition": explanation.partition,
         "created_at_ms": explanation.created_at_ms, "expires_at_ms": explanation.expires_at_ms,
         "absolute_deadline_ms": explanation.absolute_deadline_ms,
         "liveness": explanation.liveness().as_str_name(),

@@ -3,12 +3,12 @@
 use serde_json::json;
 use sojourn_client::LogoutReport;
 use sojourn_client::directory_types::SessionSummary;
+use sojourn_forward::json::to_hex;
 use sojourn_toolkit::cluster::{ClusterLocation, connect_from_args};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::{Output, Table};
 
-use super::feed::to_hex;
 use super::levels::with_write_levels;
 use super::receipt::{self, AwaitedRegions, with_region_wait};
 use super::session::{parse_causal_token, read_session_id};

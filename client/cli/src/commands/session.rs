@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value as Json, json};
 use sojourn_client::{Auth, CausalToken, Changes, Client, Session, SessionId, UpdateCall, Value};
+use sojourn_forward::json::session_to_json;
 use sojourn_toolkit::args::levels::WriteArgs;
 use sojourn_toolkit::cluster::{ClusterLocation, connect_from_args};
 use sojourn_toolkit::error::CliError;
@@ -93,7 +94,7 @@ impl SessionCommandRunner<'_> {
         self.output.print_note(format!("causal token: {token}"));
         self.output.print_json(&json!({
             "session_id": id.reveal(),
-            "session": session.map(session_format::to_json),
+            "session": session.map(session_to_json),
             "causal_token": token,
         }));
     }
@@ -125,7 +126,7 @@ impl SessionCommandRunner<'_> {
         }
         self.output.print_note(format!("causal token: {}", STANDARD.encode(read.token.as_bytes())));
         self.output.print_json(&json!({
-            "session": session_format::to_json(&read.session),
+            "session": session_to_json(&read.session),
             "causal_token": STANDARD.encode(read.token.as_bytes()),
             "revocations_staleness_ms": read.revocations_staleness_ms,
         }));

@@ -15,8 +15,8 @@ use sojourn_toolkit::cluster::{
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::extra_config;
 use sojourn_toolkit::output::Output;
-use tokio::signal::unix::{SignalKind, signal};
 
+use super::signals::ShutdownSignals;
 use super::up_table::LiveNodeTable;
 use crate::args::UpArgs;
 
@@ -202,30 +202,6 @@ fn curl_command(url: &str, key_file: &Path, ca_file: &Path) -> String {
          -d '{{\"namespace\":\"default\"}}' {url}/sojourn.session.v1.SessionService/Create",
         quote(key_file)
     )
-}
-
-/// Listeners for SIGINT and SIGTERM, either of which stops the cluster.
-struct ShutdownSignals {
-    sigint_listener: tokio::signal::unix::Signal,
-    sigterm_listener: tokio::signal::unix::Signal,
-}
-
-impl ShutdownSignals {
-    fn new() -> Result<Self, CliError> {
-        let listen =
-            |kind| signal(kind).map_err(|error| CliError::from_io_error("cannot listen for signals", error));
-        Ok(Self {
-            sigint_listener: listen(SignalKind::interrupt())?,
-            sigterm_listener: listen(SignalKind::terminate())?,
-        })
-    }
-
-    async fn wait_for_signal(&mut self) {
-        tokio::select! {
-            _ = self.sigint_listener.recv() => {}
-            _ = self.sigterm_listener.recv() => {}
-        }
-    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,47 @@
+//! Reads the files that authenticate a connection. Sinks read them for each connection, so that they can be rotated.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::{ClientConfig, RootCertStore};
+use sojourn_files::text::display_path;
+use sojourn_files::{pem, text};
+
+use crate::error::ForwardError;
+
+/// Reads a file that contains only a password. Line breaks around it are ignored, and spaces are part of it.
+pub(crate) fn read_password(file: &Path) -> Result<String, ForwardError> {
+    let text = text::read(file).map_err(|error| ForwardError::from_file_error("cannot read", file, error))?;
+    let password = text.trim_matches(['\r', '\n']);
+    if password.is_empty() || password.contains(['\r', '\n']) {
+        return Err(ForwardError::Invalid(format!(
+            "{}: expected one line with the password",
+            display_path(file)
+        )));
+    }
+    Ok(password.to_owned())
+}
+
+/// Returns a configuration that verifies servers against the CAs in `ca_file`, or against the system's CAs.
+pub(crate) fn tls_config(ca_file: Option<&Path>) -> Result<ClientConfig, ForwardError> {
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(|error| ForwardError::Invalid(format!("cannot configure TLS: {error}")))?;
+    Ok(builder.with_root_certificates(trusted_roots(ca_file)?).with_no_client_auth())
+}
+
+pub(crate) fn trusted_roots(ca_file: Option<&Path>) -> Result<RootCertStore, ForwardError> {
+    let mut roots = RootCertStore::empty();
+    let Some(file) = ca_file else {
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        return Ok(roots);
+    };
+    let invalid =
+        |cause: &dyn std::error::Error| ForwardError::Invalid(format!("{}: {cause}", display_path(file)));
+    let text =
+        text::read_pem(file).map_err(|error| ForwardError::from_file_error("cannot read", file, error))?;
+    for certificate in pem::parse_certificates(&text).map_err(|error| invalid(&error))? {
+        roots.add(certificate).map_err(|error| invalid(&error))?;
+    }
+    Ok(roots)
+}

@@ -1,0 +1,141 @@
+//! Combines the feed's messages into batches, so that they share a round trip and an fsync.
+
+use std::mem;
+use std::time::Duration;
+
+use sojourn_client::{
+    Client, Error, Watch, WatchCall, WatchCursor, WatchEntry, WatchEvent, WatchKind, WatchProgress,
+};
+use tokio::time::{Instant, timeout_at};
+
+use crate::entry_size::entry_bytes;
+use crate::runtime;
+use crate::sink::Batch;
+
+/// A batch can exceed these limits by one message, because there is no cursor inside a message.
+const BATCH_ENTRIES_MAX: usize = 4_096;
+const BATCH_BYTES_MAX: usize = 4 << 20;
+/// Limits the rate of batches that are not full. An event after a pause is not delayed.
+const BATCH_INTERVAL_MIN: Duration = Duration::from_millis(10);
+/// The cursor also advances without events. Unless it is saved, other namespaces' writes push it out of the log.
+const BATCH_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+/// A subscription that returns batches.
+pub struct BatchReader {
+    watch: Watch,
+    entries: Vec<WatchEntry>,
+    bytes: usize,
+    entries_max: usize,
+    last_batch_at: Option<Instant>,
+    /// Returned after the entries that preceded it.
+    error: Option<Error>,
+}
+
+impl BatchReader {
+    /// Starts `call`, which watches `namespace`, from the stored cursor if there is one.
+    ///
+    /// # Errors
+    /// Fails if the cluster is unreachable, or rejects the subscription.
+    pub async fn subscribe(
+        client: &Client,
+        namespace: &str,
+        call: WatchCall<'_>,
+        stored: Option<WatchCursor>,
+    ) -> Result<Self, Error> {
+        let mut entries = Vec::new();
+        // Older releases saved a cursor without positions until the first event. What happened since is unknown.
+        if stored == Some(WatchCursor::default()) {
+            let global_partition = client.layout().await?.partition_count;
+            entries.extend((0..=global_partition).map(|partition| gap(namespace, partition)));
+        }
+        let watch = call.from_cursor(stored.unwrap_or_default()).await?;
+        Ok(Self {
+            watch,
+            entries,
+            bytes: 0,
+            entries_max: BATCH_ENTRIES_MAX,
+            last_batch_at: None,
+            error: None,
+        })
+    }
+
+    /// Adds no further message to a batch that has this many entries.
+    pub fn limit_entries(&mut self, count: u64) {
+        self.entries_max = usize::try_from(count).unwrap_or(usize::MAX).clamp(1, BATCH_ENTRIES_MAX);
+    }
+
+    /// Returns the next batch, which is empty after a second without events. The first call immediately returns the
+    /// starting position. This method is cancel safe.
+    ///
+    /// # Errors
+    /// Fails if the nodes have rejected the subscription.
+    pub async fn next_batch(&mut self) -> Result<Batch, Error> {
+        while let Some(last_batch_at) = self.last_batch_at
+            && self.can_read()
+        {
+            let interval = if self.entries.is_empty() { BATCH_INTERVAL_MAX } else { BATCH_INTERVAL_MIN };
+            // This returns a message that is ready even after the deadline.
+            if timeout_at(last_batch_at + interval, self.read_message()).await.is_err() {
+                break;
+            }
+        }
+        if let Some(error) = self.error.take_if(|_| self.entries.is_empty()) {
+            return Err(error);
+        }
+        self.last_batch_at = Some(runtime::now());
+        self.bytes = 0;
+        Ok(Batch { entries: mem::take(&mut self.entries), cursor: self.watch.cursor() })
+    }
+
+    /// Fills the next batch while `work` runs.
+    pub(crate) async fn read_ahead_during<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let read_ahead = async {
+            while self.can_read() {
+                self.read_message().await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            output = work => output,
+            never = read_ahead => never,
+        }
+    }
+
+    /// Includes the messages that were read ahead.
+    pub(crate) fn progress(&self) -> WatchProgress {
+        self.watch.progress()
+    }
+
+    fn can_read(&self) -> bool {
+        self.error.is_none() && self.entries.len() < self.entries_max && self.bytes < BATCH_BYTES_MAX
+    }
+
+    async fn read_message(&mut self) {
+        match self.watch.next_entries().await {
+            Some(Ok(entries)) => {
+                self.bytes += entries.iter().map(entry_bytes).sum::<usize>();
+                self.entries.extend(entries);
+            }
+            Some(Err(error)) => self.error = Some(error),
+            // The feed ends only after an error, which the caller has already seen.
+            None => std::future::pending().await,
+        }
+    }
+}
+
+fn gap(namespace: &str, partition: u32) -> WatchEntry {
+    let mut entry = WatchEntry::from(WatchEvent {
+        partition,
+        key: [0; 16],
+        namespace: namespace.to_owned(),
+        principal: None,
+        principal_unknown: false,
+        at_ms: None,
+        replica_id: 0,
+        region: None,
+        kind: WatchKind::Missed { changes: true, expiries: true },
+    });
+    entry.id = Some(runtime::random_event_id());
+    entry
+}
