@@ -51,6 +51,7 @@ log.cleaner.dedupe.buffer.size=2097152
 
 def class_path() -> str:
     artifacts = [("org.apache.kafka", name, VERSION) for name in ("kafka_2.13", "kafka-tools")]
+    artifacts.append(("org.slf4j", "slf4j-simple", "1.7.36"))
     pom = POM.format("".join(DEPENDENCY.format(*artifact) for artifact in artifacts))
 
     def install(directory: Path) -> None:
@@ -94,8 +95,7 @@ class Kafka(ExitStack):
     def start(self) -> Self:
         """Also restarts the broker after `kill`, with the same ports and data."""
         self.log.write_text("")
-        command = [*self.java, "-Dlog4j2.level=INFO", "kafka.Kafka", self.config]
-        self.process = self.enter_context(running(*command, log=self.log))
+        self.process = self.enter_context(running(*self.java, "kafka.Kafka", self.config, log=self.log))
         self.callback(self.process.kill)
 
         def has_started() -> bool:
