@@ -11,6 +11,7 @@ mod progress;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{BoxStream, SelectAll, Stream, StreamExt};
@@ -31,6 +32,9 @@ use crate::runtime;
 
 /// The maximum backoff before resubscribing to a partition, in milliseconds.
 const RESUBSCRIBE_BACKOFF_MS_MAX: u32 = 2_000;
+
+/// After this long without a failure, earlier failures no longer count against their nodes.
+const FAILURE_MEMORY: Duration = Duration::from_secs(30);
 
 /// A subscription to the change feed, created by [`Client::watch`](crate::Client::watch). Drop it to
 /// unsubscribe.
@@ -173,6 +177,10 @@ impl Watch {
             NodeStreamEvent::Failed { node_label: node, partitions, error } => {
                 tracing::debug!(%error, node, partitions = partitions.len(), "feed failed; reconnecting");
                 self.partitions_without_stream.extend(partitions.iter());
+                // Otherwise, a rolling restart would rule out one local node after another.
+                if runtime::now() > self.resubscribe_at + FAILURE_MEMORY {
+                    self.stream_failures_by_node.clear();
+                }
                 let failures = self.stream_failures_by_node.entry(node).or_default();
                 *failures = failures.saturating_add(1);
                 self.resubscribe_at = runtime::now()

@@ -5,10 +5,11 @@ use sojourn_proto::cluster::v1::{ListMembersRequest, NodeChange, WatchLayoutRequ
 use sojourn_proto::membership::v1::membership_service_client::MembershipServiceClient;
 use sojourn_proto::membership::v1::{ProposeRequest, RaftRequest};
 use sojourn_proto::replication::v1::frame::Kind;
+use sojourn_proto::replication::v1::log_service_client::LogServiceClient;
 use sojourn_proto::replication::v1::replication_service_client::ReplicationServiceClient;
 use sojourn_proto::replication::v1::settings_service_client::SettingsServiceClient;
 use sojourn_proto::replication::v1::{
-    Caller, FetchRequest, Frame, Hello, TransferRequest, WatchSettingsRequest,
+    Caller, FetchRequest, Frame, Hello, ReadLogRequest, TransferRequest, WatchSettingsRequest,
 };
 use sojourn_proto::session::v1::GetRequest;
 use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
@@ -63,6 +64,10 @@ async fn try_all_rpcs(channel: &Channel, cluster: &Cluster, replica_id: u32, to:
         ("propose", membership.clone().propose(propose).await.map(drop)),
         ("link", replication.clone().link(hello).await.map(drop)),
         ("watch settings", settings.await.map(drop)),
+        (
+            "read log",
+            LogServiceClient::new(channel.clone()).read_log(ReadLogRequest::default()).await.map(drop),
+        ),
         ("fetch", replication.clone().fetch(fetch).await.map(drop)),
         ("transfer", replication.clone().transfer(transfer).await.map(drop)),
         ("forward", replication.clone().forward(idle_stream()).await.map(drop)),

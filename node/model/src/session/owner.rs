@@ -66,6 +66,14 @@ impl ContentOwner {
             && !merged.is_conflict()
     }
 
+    /// Unstable. Returns whether the content was written under `principal`, or `None` if it names no user.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_user(self, principal: &str) -> Option<bool> {
+        let User::Named(user) = self.user else { return None };
+        Some(user == hash(&[], principal))
+    }
+
     pub(crate) fn is_conflict(self) -> bool {
         self.user == User::Conflict
     }

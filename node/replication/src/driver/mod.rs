@@ -14,6 +14,7 @@ mod in_sync_storage;
 mod incoming;
 pub(crate) mod key_requests;
 mod link;
+mod log_reads;
 mod outgoing;
 mod peer_wait;
 mod probe;

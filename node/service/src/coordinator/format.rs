@@ -19,6 +19,10 @@ impl RequestCoordinator {
     pub(crate) fn require_format_11(&self, feature: &str) -> Result<(), Failure> {
         require_format(&self.format_11, 11, feature)
     }
+
+    pub(crate) fn require_format_12(&self, feature: &str) -> Result<(), Failure> {
+        require_format(self.engine.format_12(), 12, feature)
+    }
 }
 
 fn require_format(switch: &FormatSwitch, format: u32, feature: &str) -> Result<(), Failure> {

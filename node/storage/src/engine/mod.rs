@@ -56,7 +56,7 @@ pub use clock::{ClockError, ClockSkewCheckResult, ClockState};
 pub use config::EngineConfig;
 pub use digest::PartitionDigest;
 pub use error::{EngineError, ReplicaBehindCausalToken};
-pub use feeds::{CommitFeed, RecordKeyReceiver, UnreadEntries};
+pub use feeds::{CatchUpPage, CommitFeed, RecordKeyReceiver, UnreadEntries, WantedWrites};
 pub use log::{LogEntry, LogPosition};
 pub use namespace_usage::NamespaceUsage;
 pub use read::{LogPage, LogRange, PREFETCH_BATCH_SIZE, Record};

@@ -69,6 +69,7 @@ pub(super) struct EngineShared {
     pub(super) tombstone_collection_until_ms: AtomicU64,
     pub(super) logouts_applied_until_ms: AtomicU64,
     pub(super) redated_record_count: AtomicU64,
+    pub(super) repair_history: Mutex<super::feeds::repairs::RepairHistory>,
     pub(super) format_switch: FormatSwitch,
     pub(super) format_12: FormatSwitch,
     pub(super) ended_session_cache: EndedSessionCache,

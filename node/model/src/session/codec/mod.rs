@@ -25,6 +25,7 @@
 
 mod decode;
 mod encode;
+mod ending;
 mod error;
 pub mod excerpt;
 mod header;
@@ -40,6 +41,8 @@ mod write;
 use bytes::Bytes;
 
 pub(crate) use decode::{Decoder, SortedFieldNameReader, name_equals};
+#[doc(hidden)]
+pub use ending::{split_ended_principal, with_ended_principal};
 pub use error::DecodeError;
 pub use excerpt::UndecodedSessionFieldCounts;
 pub use header::{RecordHeader, is_revocation, read_header};
@@ -111,14 +114,19 @@ impl Session {
         encode::encode_session(self)
     }
 
-    /// Decodes a session. Its values share the buffer of `record`.
+    /// Decodes a session or the fragment of a log entry. Its values share the buffer of `record`.
     ///
     /// # Errors
     /// Returns a [`DecodeError`] if the record exceeds `limits`, or is not exactly what [`Session::encode`]
     /// would write.
     pub fn decode(record: &Bytes, limits: &DecodeLimits) -> Result<Self, DecodeError> {
         limits.check_record_size(record)?;
-        decode::decode_session(record, limits.items_max)
+        let Some((_, fragment)) = split_ended_principal(record) else {
+            return decode::decode_session(record, limits.items_max);
+        };
+        Some(decode::decode_session(&fragment, limits.items_max)?)
+            .filter(Self::has_ended)
+            .ok_or(DecodeError::Malformed("only the end of a session can name its principal"))
     }
 }
 

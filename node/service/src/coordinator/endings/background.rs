@@ -115,7 +115,7 @@ impl RequestCoordinator {
         Ok(entries.into_iter().map(|entry| entry.key).collect())
     }
 
-    async fn finalize_unread_session(&self, key: Key, record: &Bytes) -> Result<(), Failure> {
+    pub(super) async fn finalize_unread_session(&self, key: Key, record: &Bytes) -> Result<(), Failure> {
         let Some(step) = self.find_pending_step(key, record, self.engine.trusted_wall_ms()?).await? else {
             return Ok(());
         };

@@ -5,6 +5,7 @@
 mod background;
 mod renamed_keys;
 mod rules;
+mod status;
 mod tombstone;
 
 use std::sync::Arc;

@@ -106,7 +106,7 @@ impl RecordExportService {
     /// This node has not joined the cluster yet.
     pub fn backup_scope(&self, permit: &RequestPermit<'_>) -> Result<pb::GetBackupInfoResponse, Failure> {
         Ok(pb::GetBackupInfoResponse {
-            lineage: Bytes::copy_from_slice(&self.local_cluster_instance_id()?),
+            lineage: Bytes::copy_from_slice(&self.service.local_cluster_instance_id()?),
             can_export_all_namespaces: permit.caller().has_role(Role::Export, WILDCARD),
             ..Default::default()
         })
@@ -131,16 +131,6 @@ impl RecordExportService {
         self.service.run_with_admission_and_audit(permit, timeout, record).await
     }
 
-    fn local_cluster_instance_id(&self) -> Result<[u8; 16], Failure> {
-        let unknown = || {
-            Failure::new(
-                Reason::NotReady,
-                "this node has not yet learned which node bootstrapped the cluster",
-            )
-        };
-        tag::cluster_instance_id(&self.service.coordinator.router.membership()).ok_or_else(unknown)
-    }
-
     fn acquire_concurrency_permit(&self) -> Result<tokio::sync::OwnedSemaphorePermit, Failure> {
         self.concurrency_limiter.clone().try_acquire_owned().map_err(|_| {
             Failure::new(
@@ -155,7 +145,7 @@ impl RecordExportService {
         PartitionExporter::new(
             self.service.clone(),
             self.record_authenticator.clone(),
-            self.local_cluster_instance_id()?,
+            self.service.local_cluster_instance_id()?,
             request,
             slot,
         )
@@ -187,7 +177,25 @@ impl RecordExportService {
     ) -> Result<pb::ImportResponse, Failure> {
         let _slot = self.acquire_concurrency_permit()?;
         self.service
-            .import_records(&self.record_authenticator, self.local_cluster_instance_id()?, request, deadline)
+            .import_records(
+                &self.record_authenticator,
+                self.service.local_cluster_instance_id()?,
+                request,
+                deadline,
+            )
             .await
+    }
+}
+
+impl SessionRequestService {
+    /// Returns the cluster's lineage, which differs even from that of an earlier cluster with the same cluster ID.
+    pub(super) fn local_cluster_instance_id(&self) -> Result<[u8; 16], Failure> {
+        let unknown = || {
+            Failure::new(
+                Reason::NotReady,
+                "this node has not yet learned which node bootstrapped the cluster",
+            )
+        };
+        tag::cluster_instance_id(&self.coordinator.router.membership()).ok_or_else(unknown)
     }
 }

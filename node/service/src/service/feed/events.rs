@@ -1,277 +1,183 @@
-//! Builds change feed events from writes, expiries and logouts.
-
-use std::sync::Arc;
+//! Turns writes into change feed events.
 
 use bytes::Bytes;
-use sojourn_model::directory::EndedSessions;
-use sojourn_model::feed::{ContentChanges, SetChange, WriteEvent, WriteEventKind};
-use sojourn_model::session::view::ResolvedContent;
-use sojourn_model::session::{Key, Partition, ReplicaId, SessionView};
+use sojourn_model::directory::erasure::Erasure;
+use sojourn_model::directory::{EndedSessions, sessions_ended_by_write};
+use sojourn_model::feed::{WriteEvent, WriteEventKind, derive_event, new_user_generation};
+use sojourn_model::session::codec::split_ended_principal;
+use sojourn_model::session::{Dot, Key, Partition, Session, SessionView};
 use sojourn_proto::feed::v1 as pb;
 use sojourn_proto::feed::v1::watch_event::Event;
+use sojourn_storage::engine::LogEntry;
 
-use super::request::EventFilter;
-use crate::coordinator::LiveSession;
-use crate::service::{SessionRequestService, protobuf};
+use super::outbox::{EventSource, Outbox, encode_key, session_event};
+use super::values::{KnownContent, encode_changes};
 
-/// The stored state and the user of a session, which are loaded to fill in a change feed event about that
-/// session.
-pub(super) struct SessionDataForEvent {
-    /// The session's current record, even if the session has ended.
-    pub(super) current_session_state: Option<Bytes>,
-    /// The session's last state before it ended, if it has ended and that state is still cached.
-    pub(super) last_live_session_state: Option<Bytes>,
-    /// The session's principal. It is empty if the session has no login, and `None` if it is unknown.
-    pub(super) principal: Option<String>,
+// The indexes of the events that one write can have. They are part of the events' IDs, so they must not change.
+const MAIN_EVENT: u64 = 0;
+const USER_CHANGE_EVENT: u64 = 1;
+const ERASURE_EVENT: u64 = 2;
+const FIRST_NAMED_SESSION_EVENT: u64 = 3;
+
+/// A log entry of one of the stream's partitions.
+pub(super) struct Write<'e> {
+    pub(super) partition: Partition,
+    pub(super) key: Key,
+    pub(super) dot: Dot,
+    pub(super) fragment: Bytes,
+    /// The principal of the session that this write ends. Entries before data format 12 lack it.
+    pub(super) ended_principal: Option<&'e str>,
 }
 
-impl SessionRequestService {
-    /// Loads the stored state and the user (principal) of a session, to fill in a change feed event. If the
-    /// session has ended, the user is read from a cached copy of its last live state.
-    pub(super) async fn load_session_data_for_event(&self, key: Key) -> SessionDataForEvent {
-        // Treat an unreadable record as missing, so that the event is still delivered.
-        let current_session_state =
-            self.coordinator.engine.read(key).await.ok().flatten().map(|record| record.state);
-        let mut principal = current_session_state.as_ref().and_then(|state| self.read_principal(state));
-        let mut last_live_session_state = None;
-        if principal.is_none() {
-            last_live_session_state = self.coordinator.engine.last_live_state(&key);
-            principal = last_live_session_state.as_ref().and_then(|state| self.read_principal(state));
-        }
-        SessionDataForEvent { current_session_state, last_live_session_state, principal }
+impl<'e> Write<'e> {
+    pub(super) fn new(partition: Partition, entry: &'e LogEntry) -> Self {
+        let (ended_principal, fragment) = split_ended_principal(&entry.fragment).unzip();
+        let fragment = fragment.unwrap_or_else(|| entry.fragment.clone());
+        Self { partition, key: entry.key, dot: entry.dot(), fragment, ended_principal }
     }
 
-    /// Returns the name of the user who is logged in to an encoded session, or an empty string if there is
-    /// none. Returns `None` if the session has ended, is malformed, or lacks writes that have not reached
-    /// this node yet.
-    fn read_principal(&self, state: &Bytes) -> Option<String> {
-        let view = SessionView::open(state, &self.coordinator.decode_limits).ok()?;
-        if view.has_ended() || !view.has_full_session_state() {
-            return None;
-        }
-        let login = view.into_auth_state().ok()?;
-        Some(login.map_or_else(String::new, |login| (*login.principal).to_owned()))
+    /// Returns whether this write creates its session or changes the idle timeout. A touch only postpones the expiry.
+    pub(super) fn sets_timeout(&self, outbox: &Outbox) -> bool {
+        self.decode(outbox)
+            .is_some_and(|it| it.complete || it.body().is_some_and(|body| !body.idle_timeout_ms.is_empty()))
     }
 
-    /// Builds the change feed event for a write to a session. Returns `None` if `filter` excludes the event.
-    pub(super) fn build_write_event(
-        &self,
-        filter: &EventFilter,
-        partition: Partition,
-        (key, origin): (Key, ReplicaId),
-        write: WriteEvent,
-        context: &SessionDataForEvent,
-    ) -> Option<pb::WatchEvent> {
-        let login = match &write.happened {
-            WriteEventKind::Created(changed)
-            | WriteEventKind::Changed(changed)
-            | WriteEventKind::Rotated { changed, .. } => changed.login.as_ref(),
-            WriteEventKind::Replayed | WriteEventKind::Revoked { .. } => None,
-        };
-        let principal = context.principal.clone().or_else(|| login.map(|it| (*it.principal).to_owned()));
-        let mut event = self.build_event_with_common_fields(filter, partition, Some(&key), principal)?;
-        event.at_ms = write.at_ms;
-        event.replica_id = origin.0.into();
-        event.region = self.replica_region(origin);
-        event.event = Some(match write.happened {
-            WriteEventKind::Created(changed) => {
-                Event::Created(self.encode_changes_with_counter_totals(filter, changed, context))
-            }
-            WriteEventKind::Changed(changed) => {
-                Event::Changed(self.encode_changes_with_counter_totals(filter, changed, context))
-            }
-            WriteEventKind::Rotated { without_grace, changed } => {
-                let changed = Some(self.encode_changes_with_counter_totals(filter, changed, context));
-                Event::Rotated(pb::Rotated { without_grace, changed })
-            }
-            WriteEventKind::Replayed => Event::Replayed(pb::Replayed {}),
-            WriteEventKind::Revoked { reason } => {
-                let final_state =
-                    self.encode_final_session_state(filter, context.last_live_session_state.as_ref());
-                Event::Revoked(pb::Ended { reason: (*reason).to_owned(), final_state })
-            }
-        });
-        Some(event)
-    }
-
-    /// Builds the event for a change of a session's user. It names no principal, because it also concerns the previous one.
-    pub(super) fn build_user_change_event(
-        &self,
-        filter: &EventFilter,
-        partition: Partition,
-        (key, origin): (Key, ReplicaId),
-        user_generation: u32,
-    ) -> Option<pb::WatchEvent> {
-        let base = self.build_event_with_common_fields(filter, partition, Some(&key), None)?;
-        Some(pb::WatchEvent {
-            user_generation,
-            replica_id: origin.0.into(),
-            region: self.replica_region(origin),
-            ..base
-        })
-    }
-
-    /// Builds the change feed event for an expired session. Returns `None` if `filter` excludes the event.
-    pub(super) fn build_expiry_event(
-        &self,
-        filter: &EventFilter,
-        partition: Partition,
-        (key, expired_at_ms): (Key, u64),
-        context: &SessionDataForEvent,
-    ) -> Option<pb::WatchEvent> {
-        let mut event =
-            self.build_event_with_common_fields(filter, partition, Some(&key), context.principal.clone())?;
-        event.at_ms = expired_at_ms;
-        let states = [context.current_session_state.as_ref(), context.last_live_session_state.as_ref()];
-        let final_state = states.into_iter().find_map(|state| self.encode_final_session_state(filter, state));
-        event.event = Some(Event::Expired(pb::Ended { reason: String::new(), final_state }));
-        Some(event)
-    }
-
-    /// Converts `logouts` to change feed events, omitting those that `filter` excludes.
-    ///
-    /// A logout of a whole user or namespace becomes a single event. Each individually revoked session gets
-    /// its own event.
-    pub(super) fn build_logout_events(
-        &self,
-        filter: &EventFilter,
-        partition: Partition,
-        origin: ReplicaId,
-        logouts: &EndedSessions,
-    ) -> Vec<pb::WatchEvent> {
-        let principal = || Some((*logouts.principal).to_owned()).filter(|principal| !principal.is_empty());
-        let event = |key: Option<&Key>, event| {
-            let base = self.build_event_with_common_fields(filter, partition, key, principal())?;
-            let replica_id = origin.0.into();
-            let region = self.replica_region(origin);
-            Some(pb::WatchEvent { at_ms: logouts.at_ms, replica_id, region, event: Some(event), ..base })
-        };
-        let by_name =
-            logouts.by_name.iter().filter(|(key, _)| filter.session_key.is_none_or(|only| only == *key));
-        let revoked = |(key, reason): &(Key, Arc<str>)| {
-            let ended = pb::Ended { reason: (**reason).to_owned(), final_state: None };
-            event(Some(key), Event::Revoked(ended))
-        };
-        // A stream that watches one session does not report a global logout that keeps that session.
-        let keeps_watched_session = |kept: &Option<Key>| kept.is_some() && *kept == filter.session_key;
-        let everywhere =
-            logouts.everywhere.iter().filter(|logout| !keeps_watched_session(&logout.kept)).map(|logout| {
-                event(
-                    None,
-                    Event::LoggedOut(pb::LoggedOut { kept_key: encode_session_key(logout.kept.as_ref()) }),
-                )
-            });
-        everywhere.chain(by_name.map(revoked)).flatten().collect()
-    }
-
-    /// Builds a change feed event with only the fields that all event types share. `key` is `None` for an
-    /// event that is not about one session. Returns `None` if `filter` selects a different user than
-    /// `principal`.
-    fn build_event_with_common_fields(
-        &self,
-        filter: &EventFilter,
-        partition: Partition,
-        key: Option<&Key>,
-        principal: Option<String>,
-    ) -> Option<pb::WatchEvent> {
-        // An event whose principal is unknown passes the filter, because it might belong to the watched
-        // principal. It is marked `principal_unknown`.
-        let is_other_principal = principal.as_ref().is_some_and(|principal| *principal != filter.principal);
-        if is_other_principal && !filter.principal.is_empty() {
-            return None;
-        }
-        Some(pb::WatchEvent {
-            partition: partition.0.into(),
-            key: encode_session_key(key),
-            namespace: filter.namespace.clone(),
-            principal_unknown: principal.is_none(),
-            principal: principal.unwrap_or_default(),
-            ..pb::WatchEvent::default()
-        })
-    }
-
-    fn replica_region(&self, replica: ReplicaId) -> String {
-        let membership = self.coordinator.router.membership();
-        membership.nodes.get(&replica).map(|node| node.region.clone()).unwrap_or_default()
-    }
-
-    fn encode_final_session_state(
-        &self,
-        filter: &EventFilter,
-        state: Option<&Bytes>,
-    ) -> Option<sojourn_proto::session::v1::Session> {
-        let view = SessionView::open(
-            state.filter(|_| filter.include_final_session_state)?,
-            &self.coordinator.decode_limits,
-        )
-        .ok()?;
-        if view.has_ended() || !view.has_full_session_state() {
-            return None;
-        }
-        let mut session = protobuf::encode_session(LiveSession::from_view(view).ok()?);
-        // Never expose the CSRF secret in the change feed.
-        if let Some(auth) = &mut session.auth {
-            auth.csrf_secret = Bytes::new();
-        }
-        Some(session)
-    }
-
-    fn encode_changes_with_counter_totals(
-        &self,
-        filter: &EventFilter,
-        changed: ContentChanges,
-        context: &SessionDataForEvent,
-    ) -> pb::Changed {
-        let state = context
-            .current_session_state
-            .as_ref()
-            .filter(|_| filter.include_changed_values && !changed.counters.is_empty());
-        let view = state.and_then(|state| SessionView::open(state, &self.coordinator.decode_limits).ok());
-        let sums = view.and_then(|view| view.content().ok());
-        encode_changes(changed, filter.include_changed_values, sums.as_ref())
+    /// This is not expected to fail, because every fragment was decoded when it was appended to the log.
+    fn decode(&self, outbox: &Outbox) -> Option<Session> {
+        Session::decode(&self.fragment, &outbox.service.coordinator.decode_limits).ok()
     }
 }
 
-fn encode_changes(
-    changed: ContentChanges,
-    include_values: bool,
-    current_content: Option<&ResolvedContent<'_>>,
-) -> pb::Changed {
-    let attribute =
-        |(name, value): (sojourn_model::session::SessionFieldName, Option<sojourn_model::session::Value>)| {
-            pb::AttributeChange {
-                name: (*name).to_owned(),
-                removed: value.is_none(),
-                value: value.filter(|_| include_values).map(protobuf::encode_value),
-            }
-        };
-    let counter = |name: sojourn_model::session::SessionFieldName| {
-        let sum = current_content.and_then(|current_content| {
-            current_content.counters.iter().find(|(counter_name, _)| **counter_name == *name)
-        });
-        pb::CounterChange { name: (*name).to_owned(), sum: sum.map(|(_, sum)| *sum) }
-    };
-    let set = |SetChange { name, mut added, mut removed }: SetChange| {
-        if !include_values {
-            (added, removed) = (Vec::new(), Vec::new());
+/// Reports a write to a session. `view` shows its fragment.
+pub(super) async fn report_session_write(outbox: &mut Outbox, write: &Write<'_>, view: &SessionView<'_>) {
+    let filter = &outbox.filter;
+    let is_revocation = view.revocation().is_some();
+    // Most writes are neither logins nor logouts, and need not be decoded for these filters.
+    if (filter.revocations_only || filter.logins_and_endings_only)
+        && !is_revocation
+        && view.login_written_at_ms() == Ok(0)
+        && !view.has_full_session_state()
+    {
+        return;
+    }
+    let Some(fragment) = write.decode(outbox) else { return };
+    if filter.include_user_changes
+        && let Some(user_generation) = new_user_generation(&fragment, write.dot)
+    {
+        // The event names no principal, because it also concerns the previous one.
+        let event = pb::WatchEvent { user_generation, ..session_event(write.key, view) };
+        outbox.push_for(None, write.partition, EventSource::Write(write.dot, USER_CHANGE_EVENT), event);
+    }
+    if outbox.filter.revocations_only && !is_revocation {
+        return;
+    }
+    let Some(WriteEvent { at_ms, happened }) = derive_event(&fragment, write.dot) else { return };
+    let login = match &happened {
+        WriteEventKind::Created(changed)
+        | WriteEventKind::Changed(changed)
+        | WriteEventKind::Rotated { changed, .. } => {
+            changed.login.as_ref().map(|login| login.principal.clone())
         }
-        pb::SetMembersChange { name: (*name).to_owned(), added, removed }
+        WriteEventKind::Replayed | WriteEventKind::Revoked { .. } => None,
     };
-    let login = changed.login.clone().filter(|_| include_values).map(|login| {
-        let mut login = protobuf::encode_auth_state(login);
-        login.csrf_secret = Bytes::new();
-        login
+    if outbox.filter.logins_and_endings_only && !is_revocation && login.is_none() {
+        return;
+    }
+    let mut content = KnownContent::load(outbox, write.key, view).await;
+    let owner = fragment.body().filter(|body| body.has_content()).map(|body| body.owner());
+    // What a previous user of the session wrote does not belong to the current one.
+    if let (Some(owner), Some(Ok(current))) = (owner, content.view(outbox).map(|it| it.owner()))
+        && owner.generation != current.generation
+    {
+        content.state = None;
+    }
+    let watched = outbox.filter.principal.clone();
+    let mut principal = write.ended_principal.or(login.as_deref()).or_else(|| content.principal(outbox));
+    if principal.is_none() && !watched.is_empty() {
+        match owner.and_then(|owner| owner.is_user(&watched)) {
+            Some(true) => principal = Some(&watched),
+            Some(false) => return,
+            None => {}
+        }
+    }
+    let is_other_user = !watched.is_empty() && principal.is_some_and(|it| it != watched);
+    if is_other_user {
+        return;
+    }
+    let include_values = outbox.filter.include_changed_values
+        && !content.is_erased
+        && (principal.is_some() || watched.is_empty());
+    let encode = |changed| encode_changes(changed, include_values, content.view(outbox));
+    let event = Some(match happened {
+        WriteEventKind::Created(changed) => Event::Created(encode(changed)),
+        WriteEventKind::Changed(changed) => Event::Changed(encode(changed)),
+        WriteEventKind::Rotated { without_grace, changed } => {
+            Event::Rotated(pb::Rotated { without_grace, changed: Some(encode(changed)) })
+        }
+        WriteEventKind::Replayed => Event::Replayed(pb::Replayed {}),
+        // This node may have had a login that the revoking node had not seen.
+        WriteEventKind::Revoked { reason }
+            if !watched.is_empty() && content.principal(outbox) != principal =>
+        {
+            Event::Revoked(KnownContent::default().to_ended(outbox, &reason))
+        }
+        WriteEventKind::Revoked { reason } => Event::Revoked(content.to_ended(outbox, &reason)),
     });
-    pb::Changed {
-        attributes: changed.attributes.into_iter().map(attribute).collect(),
-        counters: changed.counters.into_iter().map(counter).collect(),
-        sets: changed.sets.into_iter().map(set).collect(),
-        login_changed: changed.login.is_some(),
-        login,
+    let event = pb::WatchEvent { at_ms, event, ..session_event(write.key, view) };
+    outbox.push_for(
+        principal.filter(|_| !content.is_erased),
+        write.partition,
+        EventSource::Write(write.dot, MAIN_EVENT),
+        event,
+    );
+}
+
+/// Reports the logouts and the erasure in a write to the global partition.
+pub(super) async fn report_global_write(outbox: &mut Outbox, write: &Write<'_>) {
+    let Some(fragment) = write.decode(outbox) else { return };
+    // State mode reports each session from its own partition.
+    if !outbox.filter.states
+        && let Some(ended) = sessions_ended_by_write(&fragment, write.dot)
+        && may_end_watched_session(outbox, &ended).await
+    {
+        report_logouts(outbox, write, &ended);
+    }
+    if !outbox.filter.revocations_only
+        && let Some(erasure) = Erasure::written_by(&fragment, write.dot)
+    {
+        outbox.push_erasure(write.partition, EventSource::Write(write.dot, ERASURE_EVENT), &erasure);
     }
 }
 
-/// Encodes an optional session key. `None` becomes empty bytes.
-fn encode_session_key(key: Option<&Key>) -> Bytes {
-    key.map_or_else(Bytes::new, |key| Bytes::copy_from_slice(&key.0))
+async fn may_end_watched_session(outbox: &Outbox, ended: &EndedSessions) -> bool {
+    // An empty principal means a namespace logout, which applies to every session.
+    let Some(key) = outbox.filter.session_key.filter(|_| !ended.principal.is_empty()) else { return true };
+    let Ok(Some(record)) = outbox.service.coordinator.engine.read(key).await else { return true };
+    let Ok(view) = outbox.open(&record.state) else { return true };
+    KnownContent::find(outbox, key, Some(record.state.clone()), &view)
+        .principal(outbox)
+        .is_none_or(|it| *it == *ended.principal)
+}
+
+fn report_logouts(outbox: &mut Outbox, write: &Write<'_>, ended: &EndedSessions) {
+    let watched_key = outbox.filter.session_key;
+    let mut push = |index, key, event| {
+        let principal = Some(&*ended.principal).filter(|it| !it.is_empty());
+        let event = pb::WatchEvent { key, at_ms: ended.at_ms, event: Some(event), ..Default::default() };
+        outbox.push_for(principal, write.partition, EventSource::Write(write.dot, index), event);
+    };
+    // A stream that watches one session does not report a global logout that keeps that session.
+    if let Some(logout) = ended.everywhere.as_ref().filter(|it| it.kept.is_none() || it.kept != watched_key) {
+        let kept_key = logout.kept.map(encode_key).unwrap_or_default();
+        push(MAIN_EVENT, Bytes::new(), Event::LoggedOut(pb::LoggedOut { kept_key }));
+    }
+    for (index, (key, reason)) in (FIRST_NAMED_SESSION_EVENT..).zip(&ended.by_name) {
+        if watched_key.is_none_or(|it| it == *key) {
+            push(
+                index,
+                encode_key(*key),
+                Event::Revoked(pb::Ended { reason: (**reason).to_owned(), final_state: None }),
+            );
+        }
+    }
 }

@@ -1,145 +1,203 @@
-//! Scans for expired sessions. Expiries are not in the log, so the change feed must find them by time.
+//! Reports each expiry of a stream's sessions.
+//!
+//! A scan finds the sessions that have expired since the previous one. A session whose writes arrive after the scans
+//! have passed its expiry is reported with those writes. Scans must therefore not run ahead of the log reader, or both
+//! would report it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use sojourn_base::status::Failure;
 use sojourn_model::feed::{ExpiryEventPosition, ExpiryStatus, expiry_status};
 use sojourn_model::session::{Key, Partition, SessionView};
-use sojourn_storage::engine::EngineError;
+use sojourn_proto::feed::v1 as pb;
 
-use crate::service::SessionRequestService;
+use super::cursor::BEFORE_ALL_EXPIRIES;
+use super::events::Write;
+use super::outbox::{EventSource, Outbox, session_event};
+use super::values::KnownContent;
 
-/// The number of records that a scan for expired sessions reads from the storage engine in one batch.
-const RECORDS_PER_SCAN_BATCH: usize = 256;
+/// The limit on the late expiries, and on the principals, that a stream remembers.
+const REMEMBERED_SESSIONS_MAX: usize = 4_096;
 
-/// The maximum number of expired sessions that one scan returns. The rest are left for the next scan.
-const EXPIRIES_PER_SCAN_MAX: usize = 16_384;
-
-/// A scan reads only those sessions from disk that expire within this time. Another scan must then follow.
-const LOOKAHEAD_MS: u64 = 60_000;
-
-/// The result of scanning one partition for expired sessions.
-pub(super) struct ExpiryScanResult {
-    /// The expiry time and key of each session that has expired since the previous scan, ordered by time.
-    pub(super) expiry_times_and_session_keys: BTreeSet<ExpiryEventPosition>,
-    /// The position up to which the scan is complete: it has found every session that expired at or before
-    /// this position. Positions are ordered by expiry time, and then by session key.
-    pub(super) scan_complete_up_to: ExpiryEventPosition,
-    /// The earliest time at which a later scan could find another expired session, in milliseconds since the
-    /// Unix epoch.
-    pub(super) next_expiry_at_ms: u64,
+struct PartitionExpiries {
+    reported_until: ExpiryEventPosition,
+    /// No session expires before this time, so the partition needs no scan until then.
+    next_at_ms: u64,
 }
 
-impl ExpiryScanResult {
-    fn new(scan_complete_up_to: ExpiryEventPosition) -> Self {
-        Self {
-            expiry_times_and_session_keys: BTreeSet::new(),
-            scan_complete_up_to,
-            next_expiry_at_ms: scan_complete_up_to.ms.saturating_add(LOOKAHEAD_MS),
-        }
-    }
-
-    fn record_expiry_status(&mut self, expiry_state: ExpiryStatus) {
-        match expiry_state {
-            ExpiryStatus::Now(expiry) => self.expiry_times_and_session_keys.insert(expiry),
-            ExpiryStatus::Later { expires_at_ms } => {
-                self.next_expiry_at_ms = self.next_expiry_at_ms.min(expires_at_ms);
-                return;
-            }
-            ExpiryStatus::Never => return,
-        };
-        // Keep only the earliest expiries. Moving the frontier back and resetting the next expiry time makes
-        // the next scan find the rest.
-        if self.expiry_times_and_session_keys.len() > EXPIRIES_PER_SCAN_MAX {
-            self.expiry_times_and_session_keys.pop_last();
-            self.scan_complete_up_to =
-                self.expiry_times_and_session_keys.last().copied().unwrap_or(self.scan_complete_up_to);
-            self.next_expiry_at_ms = 0;
-        }
-    }
+/// The expiries of one partition that a scan has found, but not yet reported.
+struct FoundExpiries {
+    partition: Partition,
+    expiries: BTreeSet<ExpiryEventPosition>,
+    complete_until: ExpiryEventPosition,
 }
 
-impl SessionRequestService {
-    /// Returns the time up to which the change feed may report sessions as expired. It is the current time
-    /// minus the maximum clock skew, so it has passed on every node's clock. Returns `None` while this node's
-    /// clock cannot be trusted.
-    pub(super) fn latest_reportable_session_expiry(&self) -> Option<ExpiryEventPosition> {
-        let now_ms = self.coordinator.engine.trusted_wall_ms().ok()?;
-        Some(ExpiryEventPosition::end_of_millisecond(
-            now_ms.saturating_sub(self.coordinator.engine.peer_clock_lag_max_ms()),
-        ))
+#[derive(Default)]
+pub(super) struct ExpiryReporter {
+    partitions: BTreeMap<Partition, PartitionExpiries>,
+    /// The partitions that the current round has yet to scan, and up to where.
+    due: BTreeMap<Partition, ExpiryEventPosition>,
+    found: Option<FoundExpiries>,
+    /// Keeps further late writes to the same session from repeating its expiry.
+    late_expiries: BTreeSet<ExpiryEventPosition>,
+    /// The principals of the unreported sessions whose content was dropped. After a restart, only the log has them.
+    lapsed_principals: BTreeMap<Key, String>,
+}
+
+impl ExpiryReporter {
+    pub(super) fn add_partition(&mut self, partition: Partition, reported_until: ExpiryEventPosition) {
+        self.partitions.insert(partition, PartitionExpiries { reported_until, next_at_ms: 0 });
     }
 
-    /// Scans `partition` for the sessions in `namespace` that expired after `reported_until` and no later
-    /// than `until`. If `key` is set, only that session is checked.
-    pub(super) async fn scan_for_expiries(
-        &self,
-        partition: Partition,
-        namespace: &str,
-        key: Option<Key>,
-        reported_until: ExpiryEventPosition,
-        until: ExpiryEventPosition,
-    ) -> Result<ExpiryScanResult, EngineError> {
-        let mut scan = ExpiryScanResult::new(until);
-        let horizon_ms = scan.next_expiry_at_ms;
-        let mut check_record = |key: Key, state: &Bytes| {
-            let view = SessionView::open(state, &self.coordinator.decode_limits).ok();
-            if let Some(view) = view.filter(|view| view.namespace() == namespace) {
-                scan.record_expiry_status(expiry_status(key, &view, reported_until, until));
-            }
-        };
-        match key {
-            Some(key) => {
-                if let Some(record) = self.coordinator.engine.read(key).await? {
-                    check_record(key, &record.state);
+    pub(super) fn reported_until(&self, partition: Partition) -> ExpiryEventPosition {
+        self.partitions.get(&partition).map_or(BEFORE_ALL_EXPIRIES, |it| it.reported_until)
+    }
+
+    /// Makes sure that the first round after `at_ms` scans the partition.
+    pub(super) fn expect_expiry(&mut self, partition: Partition, at_ms: u64) {
+        self.partitions.entry(partition).and_modify(|it| it.next_at_ms = it.next_at_ms.min(at_ms));
+    }
+
+    /// Returns whether a round must free memory before the stream reads more of the log.
+    pub(super) fn needs_round(&self) -> bool {
+        self.lapsed_principals.len() >= REMEMBERED_SESSIONS_MAX
+    }
+
+    /// Schedules the expiry of the session that `write` changes, or reports it if the scans have passed it.
+    pub(super) async fn observe_write(
+        &mut self,
+        outbox: &mut Outbox,
+        write: &Write<'_>,
+        view: &SessionView<'_>,
+    ) {
+        if outbox.filter.revocations_only || view.revocation().is_some() {
+            return;
+        }
+        let reported_until = self.reported_until(write.partition);
+        // The record has this write's touch. It expires earlier only by a timeout that another write has set.
+        let expiry = ExpiryEventPosition { ms: view.expires_at_ms(), key: write.key };
+        if expiry > reported_until {
+            self.expect_expiry(write.partition, expiry.ms);
+            self.lapsed_principals.extend(write.ended_principal.map(|it| (write.key, it.to_owned())));
+        } else if !view.has_ended() && write.sets_timeout(outbox) {
+            let record = load_record(outbox, write.key).await.unwrap_or_else(|| write.fragment.clone());
+            if let Some(expiry) = self.check(outbox, write.partition, write.key, &record, reported_until)
+                && !self.late_expiries.contains(&expiry)
+            {
+                if self.late_expiries.len() == REMEMBERED_SESSIONS_MAX {
+                    self.late_expiries.pop_first();
                 }
-            }
-            None => {
-                self.for_each_record_not_yet_reported(
-                    partition,
-                    reported_until,
-                    horizon_ms,
-                    &mut check_record,
-                )
-                .await?
+                self.late_expiries.insert(expiry);
+                self.report(outbox, write.partition, expiry, &record);
             }
         }
-        // Check the removed sessions last. A record that is removed during the scan then appears in at least
-        // one of the two sources.
-        for (removed, _) in self.coordinator.engine.recently_expired_sessions(partition) {
-            let state = self
-                .coordinator
-                .engine
-                .last_live_state(&removed)
-                .filter(|_| key.is_none_or(|key| key == removed));
-            if let Some(state) = state {
-                check_record(removed, &state);
-            }
-        }
-        Ok(scan)
     }
 
-    /// Visits every record whose expiry may come between `reported_until` and `horizon_ms`, and possibly others.
-    async fn for_each_record_not_yet_reported(
-        &self,
-        partition: Partition,
-        reported_until: ExpiryEventPosition,
-        horizon_ms: u64,
-        visit: &mut (impl FnMut(Key, &Bytes) + Send),
-    ) -> Result<(), EngineError> {
-        let engine = &self.coordinator.engine;
-        // The position's own millisecond may be reported only in part.
-        let expired_by_ms = reported_until.ms.saturating_sub(1);
-        let mut after = None;
-        loop {
-            let page = engine
-                .scan_expiring(partition, (expired_by_ms, horizon_ms), after, RECORDS_PER_SCAN_BATCH)
-                .await?;
-            page.iter().for_each(|(key, state)| visit(*key, state));
-            match page.last().filter(|_| page.len() == RECORDS_PER_SCAN_BATCH) {
-                Some((last, _)) => after = Some(*last),
-                None => return Ok(()),
-            }
+    /// Starts to scan all partitions. The log reader must have delivered all writes up to `log_read_until_ms`.
+    pub(super) fn start_round(&mut self, outbox: &Outbox, log_read_until_ms: u64) {
+        if let Some(latest) = outbox.service.latest_reportable_session_expiry()
+            && !outbox.filter.revocations_only
+        {
+            let until = latest.min(ExpiryEventPosition::end_of_millisecond(log_read_until_ms));
+            self.due =
+                self.partitions.keys().filter(|it| !outbox.is_global(**it)).map(|it| (*it, until)).collect();
+        }
+        if self.due.is_empty() {
+            self.lapsed_principals.clear();
         }
     }
+
+    /// Takes one step of the current round. Returns `false` if there is none.
+    pub(super) async fn step(&mut self, outbox: &mut Outbox) -> Result<bool, Failure> {
+        let Some(found) = &mut self.found else {
+            let Some((partition, until)) = self.due.pop_first() else { return Ok(false) };
+            self.found = Some(self.scan(outbox, partition, until).await?);
+            return Ok(true);
+        };
+        let (partition, next) = (found.partition, found.expiries.pop_first());
+        let position = next.unwrap_or(found.complete_until);
+        self.partitions.entry(partition).and_modify(|it| it.reported_until = it.reported_until.max(position));
+        outbox.advanced.insert(partition);
+        if next.is_none() {
+            self.found = None;
+            if self.due.is_empty() {
+                self.lapsed_principals.clear();
+            }
+        } else if let Some(record) = load_record(outbox, position.key).await {
+            // The session may have been extended or revoked since the scan.
+            if self.check(outbox, partition, position.key, &record, position).is_some() {
+                self.report(outbox, partition, position, &record);
+            }
+        } else {
+            report_gap(outbox, partition, position.ms);
+        }
+        Ok(true)
+    }
+
+    async fn scan(
+        &mut self,
+        outbox: &mut Outbox,
+        partition: Partition,
+        until: ExpiryEventPosition,
+    ) -> Result<FoundExpiries, Failure> {
+        let Some(state) = self.partitions.get_mut(&partition).filter(|it| it.next_at_ms <= until.ms) else {
+            return Ok(FoundExpiries { partition, expiries: BTreeSet::new(), complete_until: until });
+        };
+        let (service, filter) = (&outbox.service, &outbox.filter);
+        let scan = service
+            .scan_for_expiries(partition, &filter.namespace, filter.session_key, state.reported_until, until)
+            .await?;
+        state.next_at_ms = scan.next_expiry_at_ms;
+        // This check comes last, because a record can be deleted during the scan.
+        let forgotten_until_ms =
+            service.coordinator.engine.expiries_forgotten_until_ms(partition, &filter.namespace);
+        if forgotten_until_ms > 0
+            && state.reported_until < ExpiryEventPosition::end_of_millisecond(forgotten_until_ms)
+        {
+            report_gap(outbox, partition, forgotten_until_ms);
+        }
+        Ok(FoundExpiries {
+            partition,
+            expiries: scan.expiry_times_and_session_keys,
+            complete_until: scan.scan_complete_up_to,
+        })
+    }
+
+    /// Returns the expiry of the session in `record` if it is no later than `until`, and otherwise schedules it.
+    fn check(
+        &mut self,
+        outbox: &Outbox,
+        partition: Partition,
+        key: Key,
+        record: &Bytes,
+        until: ExpiryEventPosition,
+    ) -> Option<ExpiryEventPosition> {
+        match expiry_status(key, &outbox.open(record).ok()?, BEFORE_ALL_EXPIRIES, until) {
+            ExpiryStatus::Now(expiry) => return Some(expiry),
+            ExpiryStatus::Later { expires_at_ms } => self.expect_expiry(partition, expires_at_ms),
+            ExpiryStatus::Never => {}
+        }
+        None
+    }
+
+    fn report(&self, outbox: &mut Outbox, partition: Partition, expiry: ExpiryEventPosition, record: &Bytes) {
+        let Ok(view) = outbox.open(record) else { return };
+        let content = KnownContent::find(outbox, expiry.key, Some(record.clone()), &view);
+        let principal =
+            content.principal(outbox).or_else(|| self.lapsed_principals.get(&expiry.key).map(String::as_str));
+        let event = Some(pb::watch_event::Event::Expired(content.to_ended(outbox, "")));
+        let event = pb::WatchEvent { at_ms: expiry.ms, event, ..session_event(expiry.key, &view) };
+        outbox.push_for(principal, partition, EventSource::Expiry, event);
+    }
+}
+
+/// Returns a session's record or, if that was deleted, its cached final state.
+async fn load_record(outbox: &Outbox, key: Key) -> Option<Bytes> {
+    let engine = &outbox.service.coordinator.engine;
+    engine.read(key).await.ok().flatten().map(|it| it.state).or_else(|| engine.last_live_state(&key))
+}
+
+fn report_gap(outbox: &mut Outbox, partition: Partition, until_ms: u64) {
+    outbox.push_gap(partition, &until_ms.to_be_bytes(), pb::Missed { changes: false, expiries: true });
 }

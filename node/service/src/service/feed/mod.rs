@@ -2,11 +2,19 @@
 //!
 //! A stream reads the log only when its client is ready for more events. A slow client therefore uses no
 //! buffer memory on the node, and catches up from the log for as long as the log retains its entries.
+//!
+//! Start reading at `watcher`. It passes the writes from `log_reader` to `events` or, in state mode, to `states`.
 
 mod cursor;
 mod events;
 mod expiries;
+mod expiry_scan;
+mod gaps;
+mod log_reader;
+mod outbox;
 mod request;
+mod states;
+mod values;
 mod watcher;
 
 use std::sync::Arc;
@@ -64,6 +72,6 @@ impl ChangeFeedService {
             let message = "this node has too many open change feed streams (api.feed_watches_max)";
             Failure::new(Reason::Overloaded, message)
         })?;
-        Ok(FeedWatcher::new(self.service.clone(), watch, slot))
+        FeedWatcher::start(self.service.clone(), watch, slot).await
     }
 }

@@ -21,6 +21,8 @@ pub(super) struct EventFilter {
     pub(super) include_final_session_state: bool,
     pub(super) revocations_only: bool,
     pub(super) include_user_changes: bool,
+    pub(super) logins_and_endings_only: bool,
+    pub(super) states: bool,
 }
 
 /// A validated `Watch` request.
@@ -41,6 +43,9 @@ pub(super) async fn decode_watch_request(
     if !request.principal.is_empty() {
         check_principal(&request.principal)?;
     }
+    if request.states {
+        check_state_mode(&request, service)?;
+    }
     let target = match request.session_id.as_str() {
         "" => None,
         id => service.list_possible_storage_keys_for_id(permit, id).await?.first().copied(),
@@ -59,7 +64,7 @@ pub(super) async fn decode_watch_request(
     }
     for pb::PartitionCursor { partition, cursor } in &request.cursors {
         let partition = decode_partition("cursors", *partition, service)?;
-        let decoded = FeedCursor::decode(partition, cursor)?;
+        let decoded = FeedCursor::decode(partition, cursor, request.states)?;
         if let Some(position) = cursors_by_partition.get_mut(&partition) {
             *position = Some(decoded);
         }
@@ -70,6 +75,8 @@ pub(super) async fn decode_watch_request(
         final_state: include_final_session_state,
         revocations_only,
         include_user_changes,
+        logins_and_endings_only,
+        states,
         ..
     } = request;
     let session_key = target.map(|target| target.key);
@@ -82,9 +89,24 @@ pub(super) async fn decode_watch_request(
             include_final_session_state,
             revocations_only,
             include_user_changes,
+            logins_and_endings_only,
+            states,
         },
         cursors_by_partition,
     })
+}
+
+fn check_state_mode(request: &pb::WatchRequest, service: &SessionRequestService) -> Result<(), Failure> {
+    if !request.principal.is_empty()
+        || !request.session_id.is_empty()
+        || request.revocations_only
+        || request.include_user_changes
+        || request.logins_and_endings_only
+    {
+        return Err(Failure::invalid_field("states", "used without a filter"));
+    }
+    // An older node would reject the cursors.
+    service.coordinator.require_format_12("the change feed's state mode")
 }
 
 /// Builds the `PARTITION_MOVED` error for a partition that this node does not store.

@@ -1,183 +1,249 @@
-//! Drives one change feed stream: reads new log entries, scans for expiries, and batches the events into
-//! messages.
-//!
-//! The watcher normally follows the in-memory tail of the log. If a partition falls behind or receives
-//! entries out of order, the watcher catches up by reading the entries after that partition's version vector.
+//! Drives one change feed stream: alternates between the log and the scans, and decides when to send a message.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::FutureExt;
-use prost::Message;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_membership::MembershipWatch;
-use sojourn_model::directory::{EndedSessions, sessions_ended_by_write};
-use sojourn_model::feed::{
-    ChangeFeedReaderProgress, DeliveryDecision, ExpiryEventPosition, ExpiryStatus, WriteEventKind,
-    derive_event, expiry_status, new_user_generation,
-};
-use sojourn_model::session::{Dot, Key, Partition, ReplicaId, Session, SessionView};
+use sojourn_model::feed::{ChangeFeedReaderProgress, ExpiryEventPosition};
+use sojourn_model::session::Partition;
 use sojourn_proto::feed::v1 as pb;
-use sojourn_storage::engine::{LogEntry, LogPosition};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Interval;
 
-use super::cursor::FeedCursor;
-use super::request::{EventFilter, ValidatedWatchRequest, partition_moved_error};
+use super::cursor::{BEFORE_ALL_EXPIRIES, FeedCursor};
+use super::events::{Write, report_global_write, report_session_write};
+use super::expiries::ExpiryReporter;
+use super::log_reader::{LogItem, LogReader};
+use super::outbox::Outbox;
+use super::request::{ValidatedWatchRequest, partition_moved_error};
+use super::states::StateReporter;
 use crate::service::SessionRequestService;
 
-/// The maximum number of entries that are read in one batch from the newest, in-memory part of the
-/// replication log.
-const LOG_TAIL_ENTRIES_PER_BATCH_MAX: usize = 256;
+const PROGRESS_INTERVAL_MS: u64 = 1_000;
+/// How long an expiry scan waits for the stream to reach the end of the log. It then covers only the part that was read.
+const EXPIRY_DELAY_MAX: Duration = Duration::from_secs(30);
+/// How long the streams of sinks let writes accumulate. They prefer large batches, which also cost the node less.
+const BATCH_DELAY: Duration = Duration::from_millis(20);
 
-/// A cursor position that lies before every session expiry event. These events are ordered by expiry time,
-/// and then by session key.
-const POSITION_BEFORE_ALL_EXPIRY_EVENTS: ExpiryEventPosition =
-    ExpiryEventPosition { ms: 0, key: Key([0; 16]) };
+const MISSED_CHANGES: pb::Missed = pb::Missed { changes: true, expiries: false };
 
-/// The progress of one change feed stream in one partition: which events it has delivered, and whether it has
-/// fallen behind.
-struct PartitionFeedState {
-    delivered_writes: ChangeFeedReaderProgress,
-    expiry_events_delivered_until: ExpiryEventPosition,
-    /// The earliest time at which a session in this partition can next expire, in milliseconds since the Unix
-    /// epoch. The partition is not scanned for expired sessions before then.
-    next_expiry_at_ms: u64,
-    /// Whether the stream may have fallen behind in this partition. If so, reading only new log entries is
-    /// not enough: the stream must search the replication log for older entries that it has not delivered.
-    needs_catch_up_from_log: bool,
-    /// Whether the stream may have skipped a log entry that arrived out of order. When the earlier entries
-    /// arrive, the stream searches the log for the skipped entry and delivers it.
-    may_have_skipped_log_entries: bool,
-    /// Whether the stream's position in the partition has changed since the client last received a cursor.
-    has_unsent_cursor: bool,
+enum Mode {
+    Events(ExpiryReporter),
+    States(StateReporter),
 }
 
-/// A unit of work in the watcher's queue.
-enum WatcherWorkItem {
-    /// An older replication log entry, which the stream read because it had fallen behind in this partition.
-    CatchUpLogEntry(Partition, LogEntry),
-    /// An entry that was newly appended to the replication log.
-    NewLogEntry(Arc<LogEntry>),
-    /// A session that an expiry scan found to have expired.
-    ExpiredSession(Partition, ExpiryEventPosition),
-    /// Marks the end of a scan for expired sessions. All sessions that expired up to the given position were
-    /// queued before this item, so the client's cursor can advance to that position.
-    ExpiryScanCompleted(Partition, ExpiryEventPosition),
+/// An interval that remembers a tick until it is handled.
+struct Timer {
+    interval: Interval,
+    is_due: bool,
+}
+
+impl Timer {
+    fn new(interval_ms: u64) -> Self {
+        let mut interval = tokio::time::interval(Duration::from_millis(interval_ms));
+        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        Self { interval, is_due: false }
+    }
+
+    async fn wait(&mut self) {
+        if !self.is_due {
+            self.interval.tick().await;
+            self.is_due = true;
+        }
+    }
+
+    fn take_tick(&mut self) -> bool {
+        self.wait().now_or_never();
+        std::mem::take(&mut self.is_due)
+    }
 }
 
 /// The state of one change feed stream.
 pub(super) struct FeedWatcher {
-    service: Arc<SessionRequestService>,
-    filter: EventFilter,
-    partition_states: BTreeMap<Partition, PartitionFeedState>,
-    log_tail_position: LogPosition,
-    /// How many changes had bypassed the replication log when the watcher last checked. Records copied from
-    /// another replica are one example. When the storage engine's count changes, the watcher checks every
-    /// partition for missed writes.
-    known_changes_outside_log_count: u64,
-    work_queue: VecDeque<WatcherWorkItem>,
-    pending_events: Vec<pb::WatchEvent>,
-    pending_events_size_bytes: usize,
-    must_send_initial_cursors: bool,
-    should_send_cursors: bool,
+    reader: LogReader,
+    mode: Mode,
+    outbox: Outbox,
+    has_started: bool,
+    is_at_end_of_log: bool,
     membership: MembershipWatch,
-    expiry_scan_timer: Interval,
-    cursor_send_timer: Interval,
+    expiry_timer: Timer,
+    /// The monotonic time since which an expiry scan is due.
+    expiries_due_since: Option<Duration>,
+    cursor_timer: Timer,
+    progress_timer: Timer,
     _stream_limit_permit: OwnedSemaphorePermit,
 }
 
 impl FeedWatcher {
-    pub(super) fn new(
+    pub(super) async fn start(
         service: Arc<SessionRequestService>,
         watch: ValidatedWatchRequest,
         permit: OwnedSemaphorePermit,
-    ) -> Self {
-        let engine = &service.coordinator.engine;
-        // Read the log position before the version vectors. Every concurrent write is then either covered by
-        // a vector or located after this position.
-        let log_tail_position = engine.log_end();
-        let known_changes_outside_log_count = engine.unlogged_version_vector_change_count();
-        let now = service.latest_reportable_session_expiry().unwrap_or_else(|| {
-            ExpiryEventPosition::end_of_millisecond(service.coordinator.env.clock.wall_ms())
-        });
-        let initial_state = |partition, cursor: Option<FeedCursor>| {
-            let needs_catch_up_from_log = cursor.is_some();
-            let cursor = cursor.unwrap_or_else(|| {
-                let (vector, retired) = engine.gap_free_version_vector(partition);
-                FeedCursor {
-                    delivered_writes: ChangeFeedReaderProgress::starting_after(vector, retired),
-                    expiry_events_delivered_until: now,
-                }
-            });
-            let FeedCursor { delivered_writes, expiry_events_delivered_until } = cursor;
-            PartitionFeedState {
-                delivered_writes,
-                expiry_events_delivered_until,
-                next_expiry_at_ms: 0,
-                needs_catch_up_from_log,
-                may_have_skipped_log_entries: true,
-                has_unsent_cursor: true,
-            }
+    ) -> Result<Self, Failure> {
+        let coordinator = &service.coordinator;
+        let outbox = Outbox::new(service.clone(), watch.filter, service.local_cluster_instance_id()?);
+        let mode = if outbox.filter.states {
+            Mode::States(StateReporter::new(&outbox).await?)
+        } else {
+            Mode::Events(ExpiryReporter::default())
         };
-        let partition_states: BTreeMap<_, _> = watch
-            .cursors_by_partition
-            .into_iter()
-            .map(|(it, cursor)| (it, initial_state(it, cursor)))
-            .collect();
-        let new_timer = |interval_ms: u64| {
-            let mut ticks = tokio::time::interval(Duration::from_millis(interval_ms));
-            ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-            ticks
-        };
-        let expiry_scan_timer = new_timer(service.coordinator.config.feed_expiry_interval_ms);
-        let cursor_send_timer = new_timer(service.coordinator.config.feed_cursor_interval_ms);
-        let membership = service.coordinator.router.membership_watch();
-        Self {
-            filter: watch.filter,
-            partition_states,
-            log_tail_position,
-            known_changes_outside_log_count,
-            work_queue: VecDeque::new(),
-            pending_events: Vec::new(),
-            pending_events_size_bytes: 0,
-            must_send_initial_cursors: true,
-            should_send_cursors: false,
-            membership,
-            expiry_scan_timer,
-            cursor_send_timer,
+        let mut watcher = Self {
+            reader: LogReader::new(service.clone()),
+            mode,
+            outbox,
+            has_started: false,
+            is_at_end_of_log: false,
+            membership: coordinator.router.membership_watch(),
+            expiry_timer: Timer::new(coordinator.config.feed_expiry_interval_ms),
+            expiries_due_since: None,
+            cursor_timer: Timer::new(coordinator.config.feed_cursor_interval_ms),
+            progress_timer: Timer::new(PROGRESS_INTERVAL_MS),
             _stream_limit_permit: permit,
-            service,
+        };
+        let now = service
+            .latest_reportable_session_expiry()
+            .unwrap_or_else(|| ExpiryEventPosition::end_of_millisecond(coordinator.env.clock.wall_ms()));
+        for (partition, cursor) in watch.cursors_by_partition {
+            watcher.resume(partition, cursor, now).await;
         }
+        Ok(watcher)
     }
 
-    /// Waits until there are events or cursors to send, and returns them as the next message.
+    async fn resume(
+        &mut self,
+        partition: Partition,
+        mut cursor: Option<FeedCursor>,
+        now: ExpiryEventPosition,
+    ) {
+        // The cluster was rebuilt. The old one's last writes are gone, and all of this one's are new.
+        if let Some(cursor) = &mut cursor
+            && cursor.lineage.is_some_and(|it| it != self.outbox.short_lineage())
+        {
+            self.outbox.push_gap(partition, &cursor.encode(partition).cursor, MISSED_CHANGES);
+            (cursor.delivered_writes, cursor.states) = (ChangeFeedReaderProgress::default(), None);
+        }
+        let progress = match &mut self.mode {
+            Mode::States(states) => states.resume(&self.outbox, partition, cursor).await,
+            Mode::Events(expiries) => {
+                expiries.add_partition(partition, cursor.as_ref().map_or(now, |it| it.expiries_until));
+                cursor.map(|it| it.delivered_writes)
+            }
+        };
+        self.reader.seek(partition, progress);
+    }
+
+    /// Waits until there are events, cursors or progress to send, and returns them as the next message.
     pub(super) async fn next_message(&mut self) -> Result<pb::WatchEvents, Failure> {
-        // Send the initial cursors immediately, so that the client can resume even if it never receives an
-        // event.
-        if std::mem::take(&mut self.must_send_initial_cursors) {
-            return Ok(self.build_message_from_pending_events());
+        // Send the initial cursors immediately, so that the client can resume even if it never receives an event.
+        if !std::mem::replace(&mut self.has_started, true) {
+            return Ok(self.build_message());
         }
         loop {
             self.check_partitions_still_served()?;
-            while let Some(item) = self.work_queue.pop_front() {
-                self.process_work_item(item).await?;
-                if self.pending_events_size_bytes >= self.service.coordinator.config.feed_message_bytes {
-                    return Ok(self.build_message_from_pending_events());
+            while self.step().await? {
+                if self.outbox.is_full() {
+                    return Ok(self.build_message());
                 }
             }
-            // Check the timers on every iteration. Under load, the loop may never become idle and reach
-            // `wait_for_work`.
-            self.poll_timers().await?;
-            if !self.pending_events.is_empty() || std::mem::take(&mut self.should_send_cursors) {
-                return Ok(self.build_message_from_pending_events());
+            if self.start_expiry_round_if_due() {
+                continue;
             }
-            if self.work_queue.is_empty() && !self.queue_log_entries().await {
+            let is_idle = self.is_at_end_of_log && !self.is_scanning();
+            let is_progress_due = self.progress_timer.take_tick();
+            if !self.outbox.is_empty() && (is_idle || is_progress_due || !self.outbox.filter.states)
+                || self.cursor_timer.take_tick()
+            {
+                return Ok(self.build_message());
+            }
+            if is_progress_due {
+                return Ok(self.build_progress_message());
+            }
+            if is_idle {
                 self.wait_for_work().await?;
+            } else {
+                tokio::task::yield_now().await;
+            }
+            if let Mode::States(states) = &mut self.mode {
+                states.find_work(&mut self.outbox, self.reader.progress()).await?;
+            }
+            self.is_at_end_of_log = self.reader.read().await;
+        }
+    }
+
+    /// Handles one queued item, and returns `false` if there is none. Scanned records come before log entries,
+    /// because they were read earlier.
+    async fn step(&mut self) -> Result<bool, Failure> {
+        let has_stepped = match &mut self.mode {
+            Mode::Events(expiries) => expiries.step(&mut self.outbox).await?,
+            Mode::States(states) => states.step(&mut self.outbox).await?,
+        };
+        if !has_stepped {
+            match self.reader.take() {
+                Some((partition, LogItem::Write(entry))) => {
+                    self.report_write(&Write::new(partition, &entry)).await?
+                }
+                Some((partition, LogItem::Gap)) => self.report_gap(partition),
+                None => return Ok(false),
             }
         }
+        Ok(true)
+    }
+
+    async fn report_write(&mut self, write: &Write<'_>) -> Result<(), Failure> {
+        let outbox = &mut self.outbox;
+        let Some(view) =
+            outbox.open(&write.fragment).ok().filter(|it| it.namespace() == outbox.filter.namespace)
+        else {
+            return Ok(());
+        };
+        match &mut self.mode {
+            _ if outbox.is_global(write.partition) => report_global_write(outbox, write).await,
+            _ if outbox.filter.session_key.is_some_and(|key| key != write.key) => {}
+            Mode::States(states) => states.report_write(outbox, write, &view).await?,
+            Mode::Events(expiries) => {
+                report_session_write(outbox, write, &view).await;
+                expiries.observe_write(outbox, write, &view).await;
+            }
+        }
+        Ok(())
+    }
+
+    fn report_gap(&mut self, partition: Partition) {
+        let end = self.cursor(partition).unwrap_or_default().cursor;
+        self.outbox.push_gap(partition, &end, MISSED_CHANGES);
+        match &mut self.mode {
+            // The missed writes may have created sessions that expire before any known one.
+            Mode::Events(expiries) => expiries.expect_expiry(partition, 0),
+            // The scan covers the rest of the log, which a slow client would soon overrun again.
+            Mode::States(states) => {
+                self.reader.seek(partition, None);
+                states.rescan(partition);
+            }
+        }
+    }
+
+    fn start_expiry_round_if_due(&mut self) -> bool {
+        let now = self.outbox.service.coordinator.env.clock.monotonic();
+        if self.expiry_timer.take_tick() {
+            self.expiries_due_since.get_or_insert(now);
+        }
+        let Mode::Events(expiries) = &mut self.mode else { return false };
+        let is_due = self
+            .expiries_due_since
+            .is_some_and(|since| self.is_at_end_of_log || now > since + EXPIRY_DELAY_MAX)
+            || expiries.needs_round();
+        if is_due {
+            // The round takes time, so read the log again before the next one.
+            (self.expiries_due_since, self.is_at_end_of_log) = (None, false);
+            expiries.start_round(&self.outbox, self.reader.complete_until_ms());
+        }
+        is_due
+    }
+
+    fn is_scanning(&self) -> bool {
+        matches!(&self.mode, Mode::States(states) if states.is_scanning())
     }
 
     fn check_partitions_still_served(&mut self) -> Result<(), Failure> {
@@ -186,358 +252,54 @@ impl FeedWatcher {
             return Ok(());
         }
         self.membership.mark_unchanged();
-        let moved_partition = self
-            .partition_states
-            .keys()
-            .find(|partition| !self.service.coordinator.router.serves_partition(**partition));
-        moved_partition.map_or(Ok(()), |partition| Err(partition_moved_error(*partition)))
+        let router = &self.outbox.service.coordinator.router;
+        let moved = self.reader.progress().keys().find(|partition| !router.serves_partition(**partition));
+        moved.map_or(Ok(()), |partition| Err(partition_moved_error(*partition)))
     }
 
-    /// Moves the pending events into a message, together with the cursors from which the client can resume
-    /// after those events.
-    fn build_message_from_pending_events(&mut self) -> pb::WatchEvents {
-        self.pending_events_size_bytes = 0;
-        let mut cursors = Vec::new();
-        for (partition, state) in &mut self.partition_states {
-            if std::mem::take(&mut state.has_unsent_cursor) {
-                cursors.push(FeedCursor::encode(
-                    *partition,
-                    &state.delivered_writes,
-                    state.expiry_events_delivered_until,
-                ));
-            }
-        }
-        pb::WatchEvents { cursors, events: std::mem::take(&mut self.pending_events), ..Default::default() }
+    /// Returns the pending events, with the cursors from which the client can resume after them.
+    fn build_message(&mut self) -> pb::WatchEvents {
+        let mut advanced = self.reader.take_advanced();
+        advanced.append(&mut self.outbox.advanced);
+        let cursors = advanced.into_iter().filter_map(|partition| self.cursor(partition)).collect();
+        pb::WatchEvents { events: self.outbox.take_events(), cursors, ..self.build_progress_message() }
     }
 
-    /// Reads the next batch of replication log entries into the work queue. Returns `false` if the stream has
-    /// reached the end of the log.
-    async fn queue_log_entries(&mut self) -> bool {
-        if let Some(partition) =
-            self.partition_states.iter().find_map(|(it, state)| state.needs_catch_up_from_log.then_some(*it))
-        {
-            self.catch_up_partition(partition).await;
-            return true;
+    fn build_progress_message(&self) -> pb::WatchEvents {
+        pb::WatchEvents {
+            complete_until_ms: if self.is_scanning() { 0 } else { self.reader.complete_until_ms() },
+            log_retention_ms: self.outbox.service.coordinator.engine.log_retention_ms(),
+            states: self.outbox.filter.states,
+            ..Default::default()
         }
-        match self
+    }
+
+    fn cursor(&self, partition: Partition) -> Option<pb::PartitionCursor> {
+        let (expiries_until, states) = match &self.mode {
+            Mode::Events(expiries) => (expiries.reported_until(partition), None),
+            Mode::States(states) => (BEFORE_ALL_EXPIRIES, Some(states.position(&self.outbox, partition))),
+        };
+        let lineage = self
+            .outbox
             .service
             .coordinator
             .engine
-            .entries_after_position(self.log_tail_position, LOG_TAIL_ENTRIES_PER_BATCH_MAX)
-        {
-            Some((entries, next_position)) => {
-                self.log_tail_position = next_position;
-                self.work_queue.extend(entries.into_iter().map(WatcherWorkItem::NewLogEntry));
-            }
-            // The stream has fallen behind the in-memory tail of the log.
-            None => self.mark_all_partitions_for_catch_up(),
-        }
-        // A version vector can advance without a log entry, for example through a transfer. The tail does not
-        // show that, so check every partition.
-        let jumps = self.service.coordinator.engine.unlogged_version_vector_change_count();
-        if std::mem::replace(&mut self.known_changes_outside_log_count, jumps) != jumps {
-            self.partition_states.values_mut().for_each(|state| state.needs_catch_up_from_log = true);
-        }
-        !self.work_queue.is_empty()
-            || self.partition_states.values().any(|state| state.needs_catch_up_from_log)
+            .format_12()
+            .is_supported()
+            .then(|| self.outbox.short_lineage());
+        let delivered_writes = self.reader.progress().get(&partition)?.clone();
+        Some(FeedCursor { lineage, delivered_writes, expiries_until, states }.encode(partition))
     }
 
-    /// Recovers after the stream has fallen behind the in-memory part of the replication log. Moves the read
-    /// position to the end of the log, and marks every partition for catch-up, which later finds and delivers
-    /// the skipped entries.
-    fn mark_all_partitions_for_catch_up(&mut self) {
-        self.log_tail_position = self.service.coordinator.engine.log_end();
-        self.partition_states.values_mut().for_each(|state| {
-            (state.needs_catch_up_from_log, state.may_have_skipped_log_entries) = (true, true)
-        });
-    }
-
-    /// Reads the next batch of the partition's undelivered entries from the replication log, and queues them.
-    /// If the log no longer contains some of them, emits a `Missed` event to warn the client of the gap.
-    async fn catch_up_partition(&mut self, partition: Partition) {
-        let Some(state) = self.partition_states.get_mut(&partition) else { return };
-        let engine = &self.service.coordinator.engine;
-        let batch = engine
-            .log_entries_after_version_vector(
-                partition,
-                state.delivered_writes.delivered_vector(),
-                state.delivered_writes.retired_origins(),
-            )
-            .await;
-        state.needs_catch_up_from_log = !batch.is_empty();
-        state.may_have_skipped_log_entries &= state.needs_catch_up_from_log
-            || !state.delivered_writes.has_delivered_or_skipped_all(&engine.highest_received_seqs(partition));
-        state.has_unsent_cursor |= state.needs_catch_up_from_log;
-        for (origin, last) in batch.vacant {
-            state.delivered_writes.skip_missing_log_entries(origin, last);
-        }
-        let has_missed_retired = batch
-            .retired_origins
-            .is_some_and(|floors| !state.delivered_writes.stop_tracking_origins(&floors));
-        let has_missed = has_missed_retired || !batch.lost.is_empty();
-        for (origin, last) in batch.lost {
-            state.delivered_writes.skip_seqs_deleted_from_log(origin, last);
-        }
-        if has_missed {
-            // The missed writes may have created sessions that expire before any known session, so force an
-            // expiry scan.
-            state.next_expiry_at_ms = 0;
-            self.notify_client_of_missed_events(partition, pb::Missed { changes: true, expiries: false });
-        }
-        self.work_queue.extend(
-            batch.entries.into_iter().map(|entry| WatcherWorkItem::CatchUpLogEntry(partition, entry)),
-        );
-    }
-
-    async fn process_work_item(&mut self, item: WatcherWorkItem) -> Result<(), Failure> {
-        match item {
-            WatcherWorkItem::NewLogEntry(entry) => {
-                let partition = self.service.coordinator.engine.partition_for_key(&entry.key);
-                let Some(state) = self.partition_states.get_mut(&partition) else { return Ok(()) };
-                match state.delivered_writes.decide_delivery(entry.dot()) {
-                    DeliveryDecision::Next => {
-                        state.has_unsent_cursor = true;
-                        // This entry may have filled the gap before an entry that was skipped earlier.
-                        state.needs_catch_up_from_log |= state.may_have_skipped_log_entries;
-                        self.emit_events_for_log_entry(partition, &entry).await;
-                    }
-                    DeliveryDecision::Early => {
-                        (state.needs_catch_up_from_log, state.may_have_skipped_log_entries) = (true, true)
-                    }
-                    DeliveryDecision::Known => {}
-                }
-            }
-            WatcherWorkItem::CatchUpLogEntry(partition, entry) => {
-                let Some(state) = self.partition_states.get_mut(&partition) else { return Ok(()) };
-                if state.delivered_writes.advance_to(entry.dot()) {
-                    state.has_unsent_cursor = true;
-                    self.emit_events_for_log_entry(partition, &entry).await;
-                }
-            }
-            WatcherWorkItem::ExpiredSession(partition, expiry) => {
-                let Some(state) = self.partition_states.get_mut(&partition) else { return Ok(()) };
-                (state.expiry_events_delivered_until, state.has_unsent_cursor) = (expiry, true);
-                self.emit_expiry_event(partition, expiry).await;
-            }
-            WatcherWorkItem::ExpiryScanCompleted(partition, until) => {
-                let Some(state) = self.partition_states.get_mut(&partition) else { return Ok(()) };
-                (state.expiry_events_delivered_until, state.has_unsent_cursor) =
-                    (state.expiry_events_delivered_until.max(until), true);
-            }
-        }
-        Ok(())
-    }
-
-    async fn emit_events_for_log_entry(&mut self, partition: Partition, entry: &LogEntry) {
-        // This is not expected to fail, because every fragment was decoded when it was appended to the log.
-        let Ok(fragment) = Session::decode(&entry.fragment, &self.service.coordinator.decode_limits) else {
-            return;
-        };
-        let is_in_namespace = *fragment.birth.namespace == *self.filter.namespace;
-        if self.is_policy_and_principal_partition(partition) {
-            if let Some(ends) = sessions_ended_by_write(&fragment, entry.dot()).filter(|_| is_in_namespace) {
-                self.emit_logout_events(partition, entry.origin.replica, &ends).await;
-            }
-            return;
-        }
-        let is_wanted = is_in_namespace && self.filter.session_key.is_none_or(|key| key == entry.key);
-        if is_wanted
-            && self.filter.include_user_changes
-            && let Some(generation) = new_user_generation(&fragment, entry.dot())
-        {
-            self.push_event(self.service.build_user_change_event(
-                &self.filter,
-                partition,
-                (entry.key, entry.origin.replica),
-                generation,
-            ));
-        }
-        if !is_wanted || self.filter.revocations_only && fragment.body().is_some() {
-            return;
-        }
-        let write = derive_event(&fragment, Dot { origin: entry.origin, seq: entry.seq });
-        // Only a create or a changed idle timeout can make the next expiry earlier. A touch can only postpone
-        // it.
-        let may_expire_earlier =
-            write.as_ref().is_some_and(|write| matches!(write.happened, WriteEventKind::Created(_)))
-                || fragment.body().is_some_and(|body| !body.idle_timeout_ms.is_empty());
-        if write.is_none() && !may_expire_earlier {
-            return;
-        }
-        let context = self.service.load_session_data_for_event(entry.key).await;
-        if let Some(write) = write {
-            let key_and_origin = (entry.key, entry.origin.replica);
-            let event =
-                self.service.build_write_event(&self.filter, partition, key_and_origin, write, &context);
-            self.push_event(event);
-        }
-        let Some(state) = context.current_session_state.filter(|_| may_expire_earlier) else { return };
-        self.schedule_expiry_event(partition, entry.key, &state).await;
-    }
-
-    /// Returns whether `partition` is the global partition, which stores principals and policies.
-    fn is_policy_and_principal_partition(&self, partition: Partition) -> bool {
-        partition == Partition::global(self.service.coordinator.partition_count)
-    }
-
-    async fn emit_logout_events(&mut self, partition: Partition, origin: ReplicaId, logouts: &EndedSessions) {
-        let key = self.filter.session_key;
-        let watched_session_principal = match key {
-            Some(key) => self.service.load_session_data_for_event(key).await.principal,
-            None => None,
-        };
-        // An empty principal means a namespace logout, which applies to every session.
-        let is_wanted = logouts.principal.is_empty()
-            || (self.filter.principal.is_empty() || *self.filter.principal == *logouts.principal)
-                && watched_session_principal.is_none_or(|principal| *principal == *logouts.principal);
-        if is_wanted {
-            let events = self.service.build_logout_events(&self.filter, partition, origin, logouts);
-            events.into_iter().for_each(|event| self.push_event(Some(event)));
-        }
-    }
-
-    /// Arranges for the client to receive an event when a session expires. Call this after the session was
-    /// created or its idle timeout changed. If the periodic scan for expired sessions has already moved past
-    /// the session's expiry time, emits the event immediately.
-    async fn schedule_expiry_event(&mut self, partition: Partition, key: Key, state: &Bytes) {
-        let Some(partition_state) = self.partition_states.get_mut(&partition) else { return };
-        let Ok(view) = SessionView::open(state, &self.service.coordinator.decode_limits) else { return };
-        match expiry_status(
-            key,
-            &view,
-            POSITION_BEFORE_ALL_EXPIRY_EVENTS,
-            partition_state.expiry_events_delivered_until,
-        ) {
-            ExpiryStatus::Now(expiry) => self.emit_expiry_event(partition, expiry).await,
-            ExpiryStatus::Later { expires_at_ms } => {
-                partition_state.next_expiry_at_ms = partition_state.next_expiry_at_ms.min(expires_at_ms)
-            }
-            ExpiryStatus::Never => {}
-        }
-    }
-
-    async fn emit_expiry_event(&mut self, partition: Partition, expiry: ExpiryEventPosition) {
-        let context = self.service.load_session_data_for_event(expiry.key).await;
-        if !self.is_session_still_expired(partition, expiry, context.current_session_state.as_ref()) {
-            return;
-        }
-        let event =
-            self.service.build_expiry_event(&self.filter, partition, (expiry.key, expiry.ms), &context);
-        self.push_event(event);
-    }
-
-    /// Checks a session again just before its expiry event is sent. Returns `false` if the session was
-    /// extended or revoked after the scan found it expired.
-    fn is_session_still_expired(
-        &mut self,
-        partition: Partition,
-        expiry: ExpiryEventPosition,
-        state: Option<&Bytes>,
-    ) -> bool {
-        let view =
-            state.and_then(|state| SessionView::open(state, &self.service.coordinator.decode_limits).ok());
-        // A record is removed only after its session has permanently ended.
-        let Some(view) = view else { return true };
-        match expiry_status(expiry.key, &view, POSITION_BEFORE_ALL_EXPIRY_EVENTS, expiry) {
-            ExpiryStatus::Now(_) => true,
-            ExpiryStatus::Never => false,
-            ExpiryStatus::Later { expires_at_ms } => {
-                if let Some(partition_state) = self.partition_states.get_mut(&partition) {
-                    partition_state.next_expiry_at_ms = partition_state.next_expiry_at_ms.min(expires_at_ms);
-                }
-                false
-            }
-        }
-    }
-
-    fn notify_client_of_missed_events(&mut self, partition: Partition, missed: pb::Missed) {
-        self.push_event(Some(pb::WatchEvent {
-            partition: partition.0.into(),
-            namespace: self.filter.namespace.clone(),
-            event: Some(pb::watch_event::Event::Missed(missed)),
-            ..pb::WatchEvent::default()
-        }));
-    }
-
-    fn push_event(&mut self, event: Option<pb::WatchEvent>) {
-        self.pending_events_size_bytes += event.as_ref().map_or(0, Message::encoded_len);
-        self.pending_events.extend(event);
-    }
-
-    /// Scans each partition for sessions that have expired since the previous scan, and queues them to be
-    /// reported to the change feed's client.
-    async fn queue_expired_sessions(&mut self) -> Result<(), Failure> {
-        let Some(until) =
-            self.service.latest_reportable_session_expiry().filter(|_| !self.filter.revocations_only)
-        else {
-            return Ok(());
-        };
-        // Sessions that expired before this point may have been removed and forgotten. A stream that is
-        // further behind receives a `Missed` event.
-        let forgotten_until = ExpiryEventPosition::end_of_millisecond(
-            self.service.coordinator.engine.expirations_known_since_ms(),
-        );
-        let session_partitions: Vec<_> = self
-            .partition_states
-            .keys()
-            .copied()
-            .filter(|it| !self.is_policy_and_principal_partition(*it))
-            .collect();
-        for partition in session_partitions {
-            let Some(state) = self.partition_states.get_mut(&partition) else { continue };
-            let has_missed = state.expiry_events_delivered_until < forgotten_until;
-            state.expiry_events_delivered_until = state.expiry_events_delivered_until.max(forgotten_until);
-            let reported_until = state.expiry_events_delivered_until;
-            let next_ms = state.next_expiry_at_ms;
-            if has_missed {
-                state.has_unsent_cursor = true;
-                self.notify_client_of_missed_events(partition, pb::Missed { changes: false, expiries: true });
-            }
-            if next_ms > until.ms {
-                self.work_queue.push_back(WatcherWorkItem::ExpiryScanCompleted(partition, until));
-                continue;
-            }
-            let EventFilter { namespace, session_key, .. } = &self.filter;
-            let scan = self
-                .service
-                .scan_for_expiries(partition, namespace, *session_key, reported_until, until)
-                .await?;
-            if let Some(state) = self.partition_states.get_mut(&partition) {
-                state.next_expiry_at_ms = scan.next_expiry_at_ms;
-            }
-            self.work_queue.extend(
-                scan.expiry_times_and_session_keys
-                    .into_iter()
-                    .map(|expiry| WatcherWorkItem::ExpiredSession(partition, expiry)),
-            );
-            self.work_queue
-                .push_back(WatcherWorkItem::ExpiryScanCompleted(partition, scan.scan_complete_up_to));
-        }
-        Ok(())
-    }
-
-    async fn poll_timers(&mut self) -> Result<(), Failure> {
-        if self.cursor_send_timer.tick().now_or_never().is_some() {
-            self.schedule_sending_changed_cursors();
-        }
-        if self.expiry_scan_timer.tick().now_or_never().is_some() {
-            self.queue_expired_sessions().await?;
-        }
-        Ok(())
-    }
-
-    fn schedule_sending_changed_cursors(&mut self) {
-        self.should_send_cursors = self.partition_states.values().any(|state| state.has_unsent_cursor);
-    }
-
-    /// Waits until the replication log grows, the cluster membership changes, or it is time to scan for
-    /// expired sessions or to send cursors.
     async fn wait_for_work(&mut self) -> Result<(), Failure> {
-        let engine = Arc::clone(&self.service.coordinator.engine);
+        if self.outbox.filter.states || self.outbox.filter.logins_and_endings_only {
+            tokio::time::sleep(BATCH_DELAY).await;
+        }
         tokio::select! {
-            () = engine.wait_for_log_change(self.log_tail_position, self.known_changes_outside_log_count) => {}
-            _ = self.expiry_scan_timer.tick() => self.queue_expired_sessions().await?,
-            _ = self.cursor_send_timer.tick() => self.schedule_sending_changed_cursors(),
+            () = self.reader.wait_for_writes() => {}
+            () = self.expiry_timer.wait() => {}
+            () = self.cursor_timer.wait() => {}
+            () = self.progress_timer.wait() => {}
             changed = self.membership.changed() => {
                 // `changed` has marked the update as seen. Mark it again, so that
                 // `check_partitions_still_served` handles it.

@@ -100,6 +100,7 @@ impl Engine {
             tombstone_collection_until_ms: AtomicU64::new(u64::MAX),
             logouts_applied_until_ms: AtomicU64::new(0),
             redated_record_count: AtomicU64::new(0),
+            repair_history: Default::default(),
             format_switch: Default::default(),
             format_12: Default::default(),
             ended_session_cache: EndedSessionCache::new(config.final_bytes_max, config.partition_count),

@@ -4,14 +4,13 @@
 //! entries. The engine keeps no per-reader state. A reader whose position is no longer in memory continues
 //! from its version vector.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use sojourn_model::session::{Origin, Partition, RetiredOrigins, VersionVector};
 
 use crate::engine::Engine;
-use crate::engine::log::{ConsecutiveLogEntries, LogEntry, LogEntryView, LogPosition};
+use crate::engine::log::{LogEntry, LogPosition};
 use crate::engine::shared::EngineShared;
 
 /// The next log entries of a partition that a reader has not seen, and the sequence numbers that the reader
@@ -41,17 +40,6 @@ impl UnreadEntries {
             && self.lost.is_empty()
             && self.retired_origins.is_none()
     }
-}
-
-/// Where to find a change feed reader's unread entries in the replication log.
-#[derive(Default)]
-struct UnreadEntryLocations {
-    /// Where to continue reading the log, for each node incarnation (origin) that accepted writes. Each value
-    /// is a range of unread entries within one log block.
-    next_unread_entries_by_origin: BTreeMap<Origin, ConsecutiveLogEntries>,
-    /// The result to return to the log reader, with its `entries` still empty. The other fields, such as the
-    /// sequence numbers to skip, are known without reading the log.
-    partially_built_result: UnreadEntries,
 }
 
 impl Engine {
@@ -109,35 +97,8 @@ impl Engine {
         after: &VersionVector,
         retired: &RetiredOrigins,
     ) -> UnreadEntries {
-        let shared = &self.shared;
-        let UnreadEntryLocations { next_unread_entries_by_origin, mut partially_built_result } =
-            shared.locate_unread_entries(partition, after, retired);
-        let Some(oldest_block) = next_unread_entries_by_origin.values().map(|run| run.block_number).min()
-        else {
-            return partially_built_result;
-        };
-        let next_unread_entries_by_origin: BTreeMap<_, _> = next_unread_entries_by_origin
-            .into_iter()
-            .filter(|(_, run)| run.block_number == oldest_block)
-            .collect();
-        let partition_count = shared.config.partition_count;
-        if let Some(block) = shared.load_log_block(oldest_block).await {
-            let is_next = |entry: &LogEntryView<'_>| {
-                let run = next_unread_entries_by_origin
-                    .get(&entry.origin)
-                    .filter(|_| entry.record_key.partition(partition_count) == partition);
-                run.is_some_and(|run| (run.first_seq..=run.last_seq).contains(&entry.seq))
-            };
-            partially_built_result.entries =
-                block.entries().filter(is_next).map(LogEntryView::to_entry).collect();
-        }
-        if partially_built_result.entries.is_empty() {
-            // The block was deleted after the index was read, or the disk cannot read it.
-            partially_built_result.lost.extend(
-                next_unread_entries_by_origin.into_iter().map(|(origin, run)| (origin, run.last_seq)),
-            );
-        }
-        partially_built_result
+        let mut page = self.read_unread_entries([(partition, after, retired)], 0).await;
+        UnreadEntries { entries: page.entries, ..page.skips.remove(&partition).unwrap_or_default() }
     }
 }
 
@@ -147,68 +108,5 @@ impl EngineShared {
     pub(in crate::engine) fn notify_unlogged_vector_change(&self) {
         self.unlogged_version_vector_change_count.fetch_add(1, Ordering::AcqRel);
         self.log.wake_log_readers();
-    }
-
-    fn locate_unread_entries(
-        &self,
-        partition: Partition,
-        after: &VersionVector,
-        retired: &RetiredOrigins,
-    ) -> UnreadEntryLocations {
-        let mut next = UnreadEntryLocations::default();
-        let Some(cell) = self.partition_cell(partition) else { return next };
-        let state = cell.state.lock();
-        let floors = state.received_dots.retired_origins();
-        let mut merged = retired.clone();
-        merged.merge(floors);
-        if merged != *retired {
-            // The reader does not know that these origins are retired. They are no longer in the version
-            // vector, but the log may still have entries from them that the reader has not seen.
-            for origin in state
-                .log_entry_locations
-                .origins()
-                .filter(|origin| floors.contains(*origin) && !retired.contains(*origin))
-            {
-                let first = after.get(&origin).saturating_add(1);
-                match state.log_entry_locations.next_consecutive_entries(&origin, first) {
-                    Some(run) if run.first_seq == first => {
-                        next.next_unread_entries_by_origin.insert(origin, run);
-                    }
-                    Some(run) => next.partially_built_result.lost.push((origin, run.first_seq - 1)),
-                    None => {}
-                }
-            }
-            // Report the retirement last, because the reader then stops asking for those origins' entries.
-            if next.next_unread_entries_by_origin.is_empty() && next.partially_built_result.lost.is_empty() {
-                next.partially_built_result.retired_origins = Some(floors.clone());
-            }
-        }
-        for (origin, contiguous_seq) in &state.received_dots.gap_free_version_vector().dots {
-            let (origin, contiguous_seq, seq) = (*origin, *contiguous_seq, after.get(origin));
-            if contiguous_seq <= seq || origin == Origin::RETIRED || retired.contains(origin) {
-                continue;
-            }
-            let Some(first) = state
-                .received_dots
-                .next_received_seq(origin, seq + 1)
-                .filter(|first| *first <= contiguous_seq)
-            else {
-                next.partially_built_result.vacant.push((origin, contiguous_seq));
-                continue;
-            };
-            match state.log_entry_locations.next_consecutive_entries(&origin, first) {
-                Some(run) if run.first_seq == first => {
-                    next.next_unread_entries_by_origin.insert(
-                        origin,
-                        ConsecutiveLogEntries { last_seq: run.last_seq.min(contiguous_seq), ..run },
-                    );
-                }
-                Some(run) => {
-                    next.partially_built_result.lost.push((origin, contiguous_seq.min(run.first_seq - 1)))
-                }
-                None => next.partially_built_result.lost.push((origin, contiguous_seq)),
-            }
-        }
-        next
     }
 }

@@ -1,13 +1,16 @@
 //! The feeds that other modules read from the engine: local commits, log entries, keys to query peers about,
 //! and the last states of ended sessions.
 
+mod catch_up;
 pub(super) mod commits;
 pub(super) mod ended_cache;
 mod endings;
 mod expiries;
 pub(super) mod key_feed;
 mod log;
+pub(super) mod repairs;
 
+pub use catch_up::{CatchUpPage, WantedWrites};
 pub use commits::CommitFeed;
 pub use key_feed::RecordKeyReceiver;
 pub use log::UnreadEntries;

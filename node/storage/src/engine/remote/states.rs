@@ -208,6 +208,7 @@ impl EngineShared {
                         self.apply_record_change(partition, key, change);
                         // The log has no entry for this change, so only a checkpoint can make it durable.
                         partition.mark_record_has_unlogged_writes(key);
+                        self.repair_history.lock().push(key, self.config.partition_count);
                         if let WritesInPeerRecords::EachRecord { whole, seen } = covered
                             && !sojourn_model::injected_bug!(TokenForgetsRepairs)
                         {
