@@ -9,6 +9,7 @@ use crate::error::ForwardError;
 use crate::kafka::KafkaPublisher;
 use crate::metrics::Metrics;
 use crate::options::ForwardOptions;
+use crate::postgres::PostgresSink;
 use crate::publisher::{Publisher, PublisherSink};
 use crate::sink::Sink;
 use crate::webhook::WebhookPublisher;
@@ -47,6 +48,10 @@ impl Destination {
             "kafka" | "kafkas" => {
                 check_flags(options, scheme, &["--cursor", "--all-events", "--password-file"])?;
                 with_cursor_file(KafkaPublisher::new(options, metrics.clone())?, options, "kafka")?
+            }
+            "postgres" | "postgresql" => {
+                check_flags(options, scheme, &["--password-file"])?;
+                (Box::new(PostgresSink::new(options)?), "PostgreSQL".to_owned())
             }
             "file" if !rest.is_empty() => {
                 check_flags(options, scheme, &[])?;

@@ -24,6 +24,7 @@ mod kafka;
 mod metrics;
 mod metrics_server;
 mod options;
+mod postgres;
 mod publisher;
 mod reader;
 mod runtime;
