@@ -31,19 +31,19 @@ def test_every_kind_of_logout_is_a_revocation(app, tmp_path):
         return {(line["event"], line["principal"], line["reason"]) for line in lines()}
 
     app.cli("principal", "logout", "global")
-    assert ending("global") == {("revoked", "global", "logout_everywhere")}
+    assert ending("global") == {("revoked", "global", "everywhere")}
     token = fetch(urlsplit(os.environ["PROVIDER_URL"]).port, "/logout-token/oidc").body
     form = [("Content-Type", "application/x-www-form-urlencoded")]
     fetch(app.cluster.nodes[0].api_port, "/oidc/sso/backchannel-logout", form, b"logout_token=" + token)
     assert ending("oidc") == {("revoked", "oidc", "oidc_logout")}
-    app.cli("namespace", "logout", "--yes")
-    assert ending("namespace") == {("revoked", "namespace", "logout_everywhere")}
+    app.cli("namespace", "logout")
+    assert ending("namespace") == {("revoked", "namespace", "namespace")}
 
 
 def test_erasure_is_archived(app, tmp_path):
     app.forwarder(f"--to=file://{tmp_path}").start()
     app.log_in("ada")
-    app.cli("principal", "erase", "ada", "--yes")
+    app.cli("principal", "erase", "ada")
     wait_until("both are archived", lambda: {it["event"] for it in read_archive(tmp_path)} == {"revoked", "erased"})
 
 

@@ -36,12 +36,12 @@ def test_global_logouts_and_erasures(app, webhook):
     assert webhook.wait_for("principal.logged_out")[0]["subject"] == ada_hash
     assert webhook.wait_for("session.revoked")[0]["subject"] == ada.key
 
-    app.cli("principal", "erase", "ada", "--yes")
+    app.cli("principal", "erase", "ada")
     erased = webhook.wait_for("principal.erased")[0]["data"]
     assert (erased["principal_hash"], erased["principal"]) == (ada_hash, None)
 
     # An erasure is a logout without a name, but it must not look like a namespace logout.
-    app.cli("namespace", "logout", "--yes")
+    app.cli("namespace", "logout")
     assert [event["data"]["at_ms"] > erased["at_ms"] for event in webhook.wait_for("namespace.logged_out")] == [True]
 
 

@@ -15,6 +15,7 @@ from tests.forward.application import (
 )
 from tests.support.cluster import Cluster
 from tests.support.kafka import USER, Kafka
+from tests.support.polling import wait_until
 from tests.support.ports import reserve_ports
 from tests.support.webhook import install_verifiers
 
@@ -55,7 +56,6 @@ def test_one_working_bootstrap_broker_is_enough(app, kafka):
 def test_startup_errors(app, kafka, tmp_path):
     def check(cause, *options):
         error = app.forwarder(*options).startup_error()
-        print(error, end="")
         assert cause in error and "marker" not in error
 
     (tmp_path / "wrong").write_text("wrong-marker")
@@ -65,9 +65,9 @@ def test_startup_errors(app, kafka, tmp_path):
     check("UnknownIssuer", *to, "--password-file", kafka.password_file)
     check("the topic does not exist", *kafka.destination("typo"))
     check("Connection refused", f"--to=kafka://127.0.0.1:{reserve_ports()}/pings")
-    check("cannot connect", f"--to=kafka://127.0.0.1:{kafka.tls_port}/pings")
-    check("cannot connect", f"--to=kafkas://127.0.0.1:{kafka.port}/pings", ca)
-    check("cannot connect", f"--to=kafkas://127.0.0.1:{kafka.tls_port}/pings", ca)
+    check("whether its port uses TLS", f"--to=kafka://127.0.0.1:{kafka.tls_port}/pings")
+    check("whether its port uses TLS", f"--to=kafkas://127.0.0.1:{kafka.port}/pings", ca)
+    check("whether its port uses TLS", f"--to=kafkas://127.0.0.1:{kafka.tls_port}/pings", ca)
     kafka.tool("AclCommand", "--add", f"--allow-principal=User:{USER}", "--operation=Read", "--topic=read-only")
     kafka.create_topic("read-only")
     check("TopicAuthorizationFailed", *kafka.destination("read-only"))
@@ -128,7 +128,10 @@ def test_quota_slows_delivery_but_does_not_stall_it(app, kafka):
     forwarder = app.forwarder(f"--to=kafka://127.0.0.1:{kafka.port}/quota", "--values").start()
     forwarder.stop()
     keys = [app.log_in("ada", incompressible(10_000, seed)).key for seed in range(45)]
-    forwarder.start().wait_for_metric("events_total", len(keys))
+    forwarder.start()
+    wait_until(
+        "all events are delivered", lambda: forwarder.metric("events_total") == len(keys), timeout=300, interval=1
+    )
     events = kafka.events("quota")
     print(f"{len(events)} records for {len(keys)} events")
     assert {event["subject"] for event in events} == set(keys)

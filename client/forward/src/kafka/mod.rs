@@ -26,6 +26,7 @@ use crate::sink::FeedMode;
 
 /// Before compression. A request can exceed this by one record. Kafka's default limit is 1 MiB after compression.
 const REQUEST_BYTES_MAX: usize = 512 << 10;
+const REQUEST_BYTES_MIN: usize = 2 << 10;
 /// Reconnecting finds new partitions. This is the default `metadata.max.age.ms` of Kafka's own producer.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
 
@@ -38,6 +39,9 @@ pub(crate) struct KafkaPublisher {
     metrics: Arc<Metrics>,
     /// `None` after a failure.
     producer: Option<Producer>,
+    /// Shrinks after a timeout. `rskafka` repeats a request for as long as the broker throttles it, so a request that
+    /// exceeds a quota by itself would never succeed.
+    request_bytes_max: usize,
 }
 
 impl KafkaPublisher {
@@ -49,7 +53,13 @@ impl KafkaPublisher {
                 "SASL needs both a user name in the URL and --password-file".into(),
             ));
         }
-        Ok(Self { address, options: options.clone(), metrics, producer: None })
+        Ok(Self {
+            address,
+            options: options.clone(),
+            metrics,
+            producer: None,
+            request_bytes_max: REQUEST_BYTES_MAX,
+        })
     }
 
     async fn connect(&self) -> Result<Producer, ForwardError> {
@@ -74,7 +84,7 @@ impl KafkaPublisher {
     ) -> Result<(), KafkaError> {
         let mut records_max = usize::MAX;
         while let Some((key, first)) = queue.front() {
-            let records = next_records(&queue, records_max);
+            let records = next_records(&queue, records_max, self.request_bytes_max);
             let count = records.len();
             match producer.produce(partition, records).await {
                 // The limit applies to the whole request, so bisect to find out whether one event exceeds it.
@@ -96,14 +106,14 @@ impl KafkaPublisher {
     }
 }
 
-fn next_records(queue: &Queue<'_>, records_max: usize) -> Vec<Record> {
+fn next_records(queue: &Queue<'_>, records_max: usize, bytes_max: usize) -> Vec<Record> {
     let mut records = Vec::new();
     let mut bytes = 0;
     for (key, event) in queue.iter().take(records_max) {
         let record = to_record(key, &CloudEvent::new(event.entry));
         bytes += record.approximate_size();
         records.push(record);
-        if bytes >= REQUEST_BYTES_MAX {
+        if bytes >= bytes_max {
             break;
         }
     }
@@ -140,8 +150,12 @@ impl Publisher for KafkaPublisher {
             queues.into_iter().map(|(partition, queue)| self.produce_in_order(&producer, partition, queue));
         let outcomes = join_all(writes).await;
         if let Some(error) = outcomes.into_iter().find_map(Result::err) {
+            if matches!(error, KafkaError::Timeout) {
+                self.request_bytes_max = REQUEST_BYTES_MIN.max(self.request_bytes_max / 16);
+            }
             return Err(self.failure(&error));
         }
+        self.request_bytes_max = REQUEST_BYTES_MAX.min(self.request_bytes_max * 2);
         self.producer = Some(producer);
         Ok(())
     }

@@ -32,6 +32,9 @@ const BACKOFF: BackoffConfig = BackoffConfig {
     deadline: Some(Duration::from_millis(150)),
 };
 
+const PROTOCOL_MISMATCH: &str =
+    "the broker closed the connection; check whether its port uses TLS (kafkas://) and SASL (a user name)";
+
 #[derive(Debug, thiserror::Error)]
 pub(super) enum KafkaError {
     #[error("cannot connect: {0}")]
@@ -96,6 +99,12 @@ impl Producer {
         while let Some(outcome) = attempts.next().await {
             match outcome.unwrap_or(Err(KafkaError::Timeout)) {
                 outcome @ (Ok(_) | Err(KafkaError::UnknownTopic)) => return outcome,
+                // This is all that a broker reveals about a wrong protocol. The I/O error is only available as text.
+                Err(KafkaError::Other(cause))
+                    if cause.ends_with(" eof") || cause.contains("Connection reset") =>
+                {
+                    causes.push(PROTOCOL_MISMATCH.to_owned())
+                }
                 Err(error) => causes.push(error.to_string()),
             }
         }
