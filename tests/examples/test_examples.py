@@ -25,7 +25,7 @@ PLAYED_BY = {
     "http_api": ["docs/guides/http.md", "docs/guides/gateways.md", "docs/guides/global-logout.md"],
     "systemd": ["docs/deploy/systemd.md"],
     "docker": ["docs/deploy/docker.md"],
-    "forward": ["docs/guides/postgresql.md"],
+    "forward": ["docs/guides/postgresql.md", "docs/guides/webhooks.md", "docs/reference/events.md"],
     "client_failover": ["docs/guides/redis.md"],
 }
 # People are slower than replication. The cookies of Express and `tower-sessions` carry no causal token, so another

@@ -15,7 +15,10 @@ from tests.support.processes import run
 
 @pytest.fixture
 def cursor(app, tmp_path):
-    app.cli("watch", f"--cursor={tmp_path}/cursor", "--count=0")
+    watch = app.spawn("watch", f"--cursor={tmp_path}/cursor", "--count=1", log=tmp_path / "log")
+    wait_until("the watch has started", (tmp_path / "cursor").exists)
+    app.log_in()
+    assert watch.wait(DEADLINE_S) == 0
     return tmp_path / "cursor"
 
 
@@ -51,6 +54,12 @@ def test_closed_pipe_is_no_error_without_a_cursor(app):
     watch = app.spawn("watch", "--json", stdout=PIPE)
     watch.stdout.close()
     assert watch.wait(DEADLINE_S) == 0
+
+
+def test_cursor_from_before_the_first_event_resumes(app, tmp_path):
+    app.cli("watch", f"--cursor={tmp_path}/cursor", "--count=0")
+    key = app.log_in().key
+    assert resume(app, tmp_path / "cursor", 1)[0]["key"] == key
 
 
 def test_cursor_advances_without_events(app, cursor):
