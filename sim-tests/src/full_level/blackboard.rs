@@ -139,6 +139,8 @@ pub(super) struct RunProgress {
     pub(super) finished_client_count: usize,
     /// The number of regions whose change feed client has connected.
     pub(super) connected_feed_client_count: usize,
+    /// What is wrong with the table that a client keeps from the change feed.
+    pub(super) state_table_difference: Option<String>,
     pub(super) regions_done_with_liveness_check: usize,
     /// The Redis keys of the simulated web sessions that were logged out.
     pub(super) logged_out_redis_keys: Vec<String>,

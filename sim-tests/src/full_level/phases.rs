@@ -134,11 +134,19 @@ fn verify_recovery(world: &mut SimulatedWorld) -> Result<(), SimulationAborted> 
     // it has as long as the replicas have to converge.
     for _ in 0..(converge_ms_max / CHANGE_FEED_DRAIN_WAIT_MS).max(1) {
         step_until(world, CHANGE_FEED_DRAIN_WAIT_MS, |_| false)?;
-        if world.recorder.are_change_feeds_complete() {
+        if world.recorder.are_change_feeds_complete()
+            && world.shared_state.progress.lock().state_table_difference.is_none()
+        {
             break;
         }
     }
-    Ok(())
+    let difference = world.shared_state.progress.lock().state_table_difference.take();
+    match difference.filter(|_| !world.recorder.has_violation()) {
+        Some(difference) => {
+            record_violation(world, "I25", &format!("the table of live sessions is wrong: {difference}"))
+        }
+        None => Ok(()),
+    }
 }
 
 /// Advances the simulation until `condition` is true or an invariant is violated. Returns `false` if

@@ -5,9 +5,11 @@ mod backup;
 mod browsers;
 mod classify;
 mod directory;
+mod feed_pauses;
 mod load;
 mod redis;
 mod request;
+mod state_table;
 mod tokens;
 pub(super) mod unauthorized;
 mod watcher;
@@ -94,6 +96,9 @@ impl ClientContext {
         }
         tokio::spawn(load::run_load_generator(self.clone()));
         tokio::spawn(watcher::run_feed_client(self.clone()));
+        if self.plan.seed % shape.regions.len() as u64 == self.region_index as u64 {
+            tokio::spawn(state_table::run_state_table(self.clone()));
+        }
         tokio::spawn(unauthorized::run_unauthorized_client(Self {
             tls: self.unauthorized_tls.clone(),
             ..self.clone()

@@ -1,49 +1,39 @@
 //! Consumes a region's change feed, like an application that mirrors sessions. The client repeatedly
-//! disconnects and resumes from its cursor.
+//! disconnects, pauses and resumes from its cursor.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sojourn_client::{Changed, Client, Watch, WatchCursor, WatchEvent, WatchKind};
+use sojourn_client::{Changed, WatchCursor, WatchEvent, WatchKind};
 
 use super::super::content::NAMESPACE;
-use super::{ClientContext, RETRY_INTERVAL};
+use super::ClientContext;
+use super::feed_pauses::{FeedPauses, open_feed};
 use crate::plan::{INITIAL_ATTRIBUTE, SessionId, operation_index_from_value};
 use crate::record::{FeedEvent, RunEvent};
 
-/// The number of event batches after which the change feed client reconnects, to test resuming from a cursor.
-const BATCHES_BEFORE_RECONNECT: usize = 8;
-/// How long opening the feed may take before the client retries.
-const CHANGE_FEED_OPEN_TIMEOUT_MS: u32 = 5_000;
 /// The random seed of the change feed client. It differs from the seeds of all other clients.
 const FEED_CLIENT_SEED: u64 = 0xfeed << 40;
 
 /// Records the change feed's events until the run ends.
 pub(super) async fn run_feed_client(context: ClientContext) {
-    let client = context.connect_client(0, FEED_CLIENT_SEED + context.region_index as u64).await;
+    let seed = FEED_CLIENT_SEED + context.region_index as u64;
+    let client = context.connect_client(0, seed).await;
+    let call = || client.watch(NAMESPACE).include_values();
+    let mut pauses = FeedPauses::new(&context, seed);
     let mut consumer = FeedConsumer {
         context,
         sessions_by_key: BTreeMap::new(),
         sessions_with_early_revoke_event: BTreeSet::new(),
     };
-    let mut watch = open_change_feed(&client, WatchCursor::default()).await;
+    let mut watch = open_feed(call, WatchCursor::default()).await;
     consumer.context.shared_state.progress.lock().connected_feed_client_count += 1;
     loop {
-        for _ in 0..BATCHES_BEFORE_RECONNECT {
+        for _ in 0..pauses.batch_count() {
             // An error ends the watch, which is reopened below.
             let Some(Ok(events)) = watch.next().await else { break };
             events.iter().for_each(|event| consumer.record_event(event));
         }
-        watch = open_change_feed(&client, watch.cursor()).await;
-    }
-}
-
-async fn open_change_feed(client: &Client, cursor: WatchCursor) -> Watch {
-    loop {
-        let call = client.watch(NAMESPACE).include_values().from_cursor(cursor.clone());
-        match call.timeout_ms(CHANGE_FEED_OPEN_TIMEOUT_MS).await {
-            Ok(watch) => return watch,
-            Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
-        }
+        watch = open_feed(call, pauses.pause(watch).await).await;
     }
 }
 
