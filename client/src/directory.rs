@@ -10,10 +10,7 @@ use tonic::{Response, Status};
 use crate::calls::{EndAllSessionsCall, EndNamespaceCall, EndSessionCall, SetPolicyCall};
 use crate::client::{Client, RequestSettings};
 use crate::error::Error;
-use crate::retry::{AttemptError, try_each_node};
-use crate::runtime;
 use crate::transport::Channel;
-use crate::unary::await_with_timeout;
 
 pub(crate) type PrincipalAndPolicyRpcClient = DirectoryServiceClient<Channel>;
 
@@ -132,37 +129,10 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>> + Send,
     {
-        self.send_unary_with_failover(self.inner.principal_and_policy_rpc_clients(), request, settings, rpc)
-            .await
-    }
-
-    /// Sends a unary gRPC request to each of `nodes` in turn, until one succeeds, one returns an error that
-    /// is not retryable, or the deadline passes.
-    pub(crate) async fn send_unary_with_failover<Node, Payload: Clone, T, F>(
-        &self,
-        nodes: Vec<Node>,
-        request: Payload,
-        settings: RequestSettings,
-        rpc: impl Fn(Node, tonic::Request<Payload>) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Response<T>, Status>> + Send,
-    {
-        let deadline = settings.deadline;
-        let send = |node| {
-            // Give the node all of the remaining time, because it may have to wait for other regions.
-            let remaining = deadline.saturating_duration_since(runtime::now());
-            let mut message = tonic::Request::new(request.clone());
-            message.set_timeout(remaining);
-            let response = await_with_timeout(remaining, rpc(node, message));
-            // Some of these requests are writes, so an unknown outcome must be reported to the caller.
-            async {
-                response
-                    .await
-                    .map(Response::into_inner)
-                    .map_err(|error| AttemptError::classify_write_error(error, None))
-            }
+        let bytes_max = self.inner.config.message_bytes_max;
+        let rpc = move |channel, request| {
+            rpc(DirectoryServiceClient::new(channel).max_decoding_message_size(bytes_max), request)
         };
-        try_each_node(nodes, Some(deadline), send).await
+        self.send_to_responsive_node(request, settings, rpc).await
     }
 }

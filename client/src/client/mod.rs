@@ -18,7 +18,6 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
-use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
 use sojourn_proto::session::PINNED_IDEMPOTENCY_KEY_PREFIX;
 use sojourn_proto::session::v1::{Consistency, ReadOptions, WriteOptions};
 #[cfg(feature = "tokens")]
@@ -370,14 +369,6 @@ impl ClientInner {
             .into_iter()
             .map(|channel| self.cluster_client_from_channel(channel))
             .collect()
-    }
-
-    /// Returns one gRPC client per node for the directory service, which manages users' session lists and
-    /// namespace policies. Nodes in the client's region come first.
-    pub(crate) fn principal_and_policy_rpc_clients(&self) -> Vec<DirectoryServiceClient<Channel>> {
-        let bytes_max = self.config.message_bytes_max;
-        let client = |channel| DirectoryServiceClient::new(channel).max_decoding_message_size(bytes_max);
-        self.channels_by_preference(RouteTarget::AnyNode).into_iter().map(client).collect()
     }
 
     /// Returns a channel to each node, and how many of the first ones are in the preferred region.
