@@ -62,8 +62,8 @@ pub mod web;
 
 pub use cache::{CacheFollow, ReadCacheConfig};
 pub use calls::{
-    BatchGetCall, CreateCall, EndAllSessionsCall, EndNamespaceCall, EndSessionCall, GetCall,
-    PrincipalReceiptCall, ReceiptCall, RevokeCall, RotateCall, SetPolicyCall, TouchCall, UpdateCall,
+    BatchGetCall, CreateCall, EndAllSessionsCall, EndNamespaceCall, EndSessionCall, ErasePrincipalCall,
+    GetCall, PrincipalReceiptCall, ReceiptCall, RevokeCall, RotateCall, SetPolicyCall, TouchCall, UpdateCall,
 };
 pub use client::{Client, ClientBuilder};
 pub use config::{ClientConfig, ConfigError, TlsConfig};

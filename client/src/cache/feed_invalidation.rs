@@ -83,7 +83,8 @@ async fn invalidate_from_feed(client: &Client, namespace: &str, mut watch: Watch
 
 fn invalidate_for_event(cache: &ReadCache, event: &WatchEvent) {
     match (&event.kind, &event.principal) {
-        (WatchKind::Missed { .. }, _) => cache.invalidate_all(),
+        // An erasure does not name its principal.
+        (WatchKind::Missed { .. } | WatchKind::Erased { .. }, _) => cache.invalidate_all(),
         (WatchKind::LoggedOut { .. }, Some(principal)) => cache.invalidate_principal(principal),
         // A logout without a principal covers the whole namespace.
         (WatchKind::LoggedOut { .. }, None) => cache.invalidate_all(),

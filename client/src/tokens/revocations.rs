@@ -6,6 +6,8 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
+use ring::digest::{SHA256, digest};
+
 use super::{Claims, TokenRefused};
 use crate::watch::{WatchEvent, WatchKind};
 
@@ -26,6 +28,8 @@ pub(super) struct RevocationList {
     /// When the revocation of each session arrived, keyed by the session's `sid` claim.
     revoked_at_ms_by_sid: HashMap<String, u64>,
     global_logouts_by_principal: HashMap<String, GlobalLogouts>,
+    /// The time and the position of each principal's last erasure.
+    erasures_by_principal_hash: HashMap<[u8; 32], (u64, FeedPosition)>,
     namespace_logout_at_ms: Option<u64>,
     /// The current user generation of each session whose user has changed, and when the feed reported it.
     generation_and_time_by_sid: HashMap<String, (u32, u64)>,
@@ -136,12 +140,25 @@ impl RevocationList {
                 self.namespace_logout_at_ms = self.namespace_logout_at_ms.max(Some(logged_out_at_ms));
                 self.void_confirmations();
             }
+            (WatchKind::Erased { principal_hash }, _) => {
+                self.position.0 += 1;
+                let known = self.erasures_by_principal_hash.entry(*principal_hash).or_default();
+                *known = (known.0.max(logged_out_at_ms), self.position);
+            }
             (WatchKind::Missed { .. }, _) => {
                 self.gap_free_since_ms = now_ms.max(self.gap_free_since_ms);
                 self.void_confirmations();
             }
             _ => {}
         }
+    }
+
+    fn find_erasure(&self, claims: &Claims) -> Option<(u64, FeedPosition)> {
+        if self.erasures_by_principal_hash.is_empty() {
+            return None;
+        }
+        let hash = digest(&SHA256, format!("{}\0{}", claims.namespace, claims.sub).as_bytes());
+        self.erasures_by_principal_hash.get(hash.as_ref()).copied()
     }
 
     fn void_confirmations(&mut self) {
@@ -164,8 +181,11 @@ impl RevocationList {
     pub(super) fn check_not_revoked(&self, claims: &Claims) -> Result<(), TokenRefused> {
         let issued_at_ms = claims.iat.saturating_mul(1_000);
         let logouts = self.global_logouts_by_principal.get(&claims.sub);
-        let logout_at_ms =
-            logouts.and_then(|it| it.latest_logout_at_ms(&claims.sid)).max(self.namespace_logout_at_ms);
+        let (erased_at_ms, erasure_position) = self.find_erasure(claims).unzip();
+        let logout_at_ms = logouts
+            .and_then(|it| it.latest_logout_at_ms(&claims.sid))
+            .max(self.namespace_logout_at_ms)
+            .max(erased_at_ms);
         if self.revoked_at_ms_by_sid.contains_key(&claims.sid)
             || self
                 .generation_and_time_by_sid
@@ -184,6 +204,7 @@ impl RevocationList {
             it.principal == claims.sub
                 && it.user_generation == user_generation(claims)
                 && it.asked_at >= self.confirmations_valid_from
+                && Some(it.asked_at) >= erasure_position
                 && logouts.is_none_or(|logouts| it.asked_at >= logouts.last_position)
         };
         if is_in_doubt && !self.confirmations_by_sid.get(&claims.sid).is_some_and(is_current) {
@@ -196,6 +217,7 @@ impl RevocationList {
         let is_recent = |at_ms: u64| at_ms.saturating_add(REVOCATION_RETENTION_MS) > now_ms;
         self.confirmations_by_sid.retain(|_, it| is_recent(it.received_at_ms));
         self.generation_and_time_by_sid.retain(|_, (_, at_ms)| is_recent(*at_ms));
+        self.erasures_by_principal_hash.retain(|_, (at_ms, _)| is_recent(*at_ms));
         self.revoked_at_ms_by_sid.retain(|_, at_ms| is_recent(*at_ms));
         self.global_logouts_by_principal
             .retain(|_, logouts| is_recent(logouts.latest_logout.logged_out_at_ms));
@@ -275,6 +297,20 @@ mod tests {
         ] {
             assert_eq!(revocations.check_not_revoked(&claims), expected, "{claims:?}");
         }
+    }
+
+    #[test]
+    fn erasure_ends_only_the_earlier_tokens_of_its_principal() {
+        let principal_hash = digest(&SHA256, b"shop\0ada").as_ref().try_into().unwrap();
+        let event =
+            WatchEvent { kind: WatchKind::Erased { principal_hash }, ..logout_event(None, 100, None) };
+        let mut revocations = RevocationList::default();
+        revocations.apply_feed_event(&event, 0);
+        let check = |sub, iat| revocations.check_not_revoked(&sample_claims(sub, 1, iat, 0));
+        assert_eq!(
+            [check("ada", 98), check("ada", 101), check("bob", 98)],
+            [Err(TokenRefused::Ended), Ok(()), Ok(())]
+        );
     }
 
     #[test]

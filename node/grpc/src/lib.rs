@@ -35,6 +35,8 @@ mod timeout;
 mod token_service;
 
 pub use metrics::Metrics;
+#[doc(hidden)]
+pub use services::HTTP_PORT_SERVICES;
 pub use services::{APPLICATION_SERVICES, ApiDependencies, GrpcApi};
 #[doc(hidden)]
 pub use settings::{LocalSettings, SettingsMonitor, deviating_nodes};

@@ -16,6 +16,7 @@ use sojourn_proto::cluster::v1::DiskKey;
 use sojourn_proto::cluster::v1::cluster_service_server::ClusterServiceServer;
 use sojourn_proto::cluster::v1::region_service_server::RegionServiceServer;
 use sojourn_proto::directory::v1::directory_service_server::DirectoryServiceServer;
+use sojourn_proto::directory::v1::erasure_service_server::{self, ErasureServiceServer};
 use sojourn_proto::export::v1::backup_service_server::BackupServiceServer;
 use sojourn_proto::export::v1::export_service_server::ExportServiceServer;
 use sojourn_proto::feed::v1::explain_service_server::ExplainServiceServer;
@@ -40,7 +41,7 @@ use super::access_service::AccessServiceImpl;
 use super::backup_service::BackupServiceImpl;
 use super::caller::mark_as_internal;
 use super::cluster_service::{ClusterServiceImpl, DiskAndIdKeyInfo};
-use super::directory::DirectoryServiceImpl;
+use super::directory::{DirectoryServiceImpl, ErasureServiceImpl};
 use super::explain::ExplainServiceImpl;
 use super::export_service::ExportServiceImpl;
 use super::feed_service::FeedServiceImpl;
@@ -55,12 +56,18 @@ use super::settings::{SettingsMonitor, SettingsServiceImpl, follow_peers};
 use super::stream_shutdown::StreamShutdown;
 use super::token_service::TokenServiceImpl;
 
-/// The gRPC services that a client can reach with an API key.
+/// The gRPC services that a client can reach with an API key, except for the erasure service.
 pub const APPLICATION_SERVICES: [&str; 3] = [
     sojourn_proto::session::v1::session_service_server::SERVICE_NAME,
     sojourn_proto::directory::v1::directory_service_server::SERVICE_NAME,
     sojourn_proto::token::v1::token_service_server::SERVICE_NAME,
 ];
+
+/// Unstable. All services of the HTTP port. The length of [`APPLICATION_SERVICES`] is part of its released type.
+pub const HTTP_PORT_SERVICES: &[&str] = {
+    let [sessions, directory, tokens] = APPLICATION_SERVICES;
+    &[sessions, directory, erasure_service_server::SERVICE_NAME, tokens]
+};
 
 /// The dependencies for constructing an `Api`.
 pub struct ApiDependencies<'a> {
@@ -270,6 +277,12 @@ impl GrpcApi {
         Routes::new(InterceptedService::new(self.cluster_service(), mark_as_internal))
             .add_service(InterceptedService::new(explanations, mark_as_internal))
             .add_service(InterceptedService::new(self.access_service(), mark_as_internal))
+            .add_service(InterceptedService::new(self.erasure_service(), mark_as_internal))
+    }
+
+    fn erasure_service(&self) -> ErasureServiceServer<ErasureServiceImpl> {
+        ErasureServiceServer::new(ErasureServiceImpl { handler: self.handler.clone() })
+            .max_decoding_message_size(self.handler.message_bytes_max)
     }
 
     fn access_service(&self) -> AccessServiceServer<AccessServiceImpl> {
@@ -346,10 +359,10 @@ impl GrpcApi {
         health::add_reflection(routes, &[])
     }
 
-    /// Returns the services of the HTTP port: [`APPLICATION_SERVICES`], and reflection that lists only them.
+    /// Returns the services of the HTTP port, and reflection that lists only them.
     #[must_use]
     pub fn http_port_routes(&self) -> Routes {
-        health::add_reflection(self.application_routes(), &APPLICATION_SERVICES)
+        health::add_reflection(self.application_routes(), HTTP_PORT_SERVICES)
     }
 
     /// Returns the operations of the HTTP port that are not gRPC methods.
@@ -371,7 +384,7 @@ impl GrpcApi {
         })
         .max_decoding_message_size(bytes_max)
         .max_encoding_message_size(bytes_max);
-        Routes::new(sessions).add_service(directory).add_service(tokens)
+        Routes::new(sessions).add_service(directory).add_service(self.erasure_service()).add_service(tokens)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use sojourn_files::quantity::parse_duration;
 use sojourn_toolkit::args::levels::{
     DurabilityLevel, ReadConsistencyLevel, WriteArgs, WriteConsistencyLevel,
@@ -21,6 +21,7 @@ Examples:
   sojourn principal logout alice --keep ID    # revoke all sessions except this one
   sojourn principal logout alice --wait all   # wait until every region has applied it
   sojourn principal receipt --token BASE64    # show which regions have applied it
+  sojourn principal erase alice               # also remove the name, devices and values
 
 A principal is the user or machine that a session is logged in as. A session has a principal
 only if one was set, for example with `sojourn session create --principal alice`.")]
@@ -107,6 +108,53 @@ local region. The exit code is 5 if a region listed in --wait has not applied th
         #[arg(long, value_delimiter = ',', value_name = "all|REGION,...")]
         wait: Vec<String>,
     },
+    /// Log a principal out, and remove their name, devices and session content from all nodes.
+    #[command(after_help = "\
+Examples:
+  sojourn principal erase alice
+  sojourn principal erase alice --namespace shop --wait erased
+
+An erasure covers one namespace and cannot be undone. The principal can log in again. Backups and
+delivered events keep their data. The exit code is 5 if --wait times out.")]
+    Erase {
+        /// Principal to erase.
+        #[arg(value_name = "PRINCIPAL")]
+        principal: String,
+        #[command(flatten)]
+        wait: ErasureWaitArgs,
+    },
+    /// Show how far an earlier `principal erase` has progressed in each region.
+    #[command(after_help = "\
+Examples:
+  sojourn principal erasure TOKEN
+  sojourn principal erasure TOKEN --namespace shop --wait purged --wait-timeout 192h")]
+    Erasure {
+        /// Receipt token printed by `erase`.
+        #[arg(value_name = "TOKEN")]
+        token: String,
+        #[command(flatten)]
+        wait: ErasureWaitArgs,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct ErasureWaitArgs {
+    /// Wait until all regions have reached this stage.
+    #[arg(long, value_name = "STAGE")]
+    pub(crate) wait: Option<AwaitedStage>,
+    /// Maximum time for --wait.
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]
+    pub(crate) wait_timeout: Duration,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum AwaitedStage {
+    /// The principal's sessions are rejected.
+    LoggedOut,
+    /// The data is gone from the records.
+    Erased,
+    /// The data is also gone from logs and files.
+    Purged,
 }
 
 /// The arguments of `sojourn policy`, which shows or sets a namespace's timeouts, limits and default

@@ -34,7 +34,9 @@ pub(crate) use self::api_key::{ApiKeyArgs, ApiKeyCommand};
 pub(crate) use self::audit::AuditCommand;
 pub(crate) use self::backup::{BackupArgs, RestoreArgs};
 pub(crate) use self::cluster::{DemoArgs, LinkCommand, NodeCommand, NodeSelectionArgs, StatusArgs, UpArgs};
-pub(crate) use self::directory::{PolicyArgs, PolicyCommand, PolicySetArgs, PrincipalArgs, PrincipalCommand};
+pub(crate) use self::directory::{
+    AwaitedStage, ErasureWaitArgs, PolicyArgs, PolicyCommand, PolicySetArgs, PrincipalArgs, PrincipalCommand,
+};
 pub(crate) use self::feed::{ArchiveArgs, ExplainArgs, FeedConnectionArgs, WatchArgs};
 pub(crate) use self::forward::ForwardArgs;
 pub(crate) use self::grants::{AccessCommand, AccessTestArgs};

@@ -8,6 +8,7 @@ pub(crate) mod archive;
 pub(crate) mod audit;
 pub(crate) mod completions;
 pub(crate) mod context;
+mod erasure;
 pub(crate) mod explain;
 mod feed;
 pub(crate) mod forward;

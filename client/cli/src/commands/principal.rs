@@ -9,6 +9,7 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::{Output, Table};
 
+use super::erasure::ErasureCommand;
 use super::levels::with_write_levels;
 use super::receipt::{self, AwaitedRegions, with_region_wait};
 use super::session::{parse_causal_token, read_session_id};
@@ -40,6 +41,12 @@ pub(crate) async fn run(
             let receipt_json = receipt::to_json(&receipt);
             output.print_json(&json!({ "ended": reference, "reason": reason, "receipt": receipt_json }));
             receipt::ensure_revocation_applied(&receipt, &wait)
+        }
+        PrincipalCommand::Erase { principal, wait } => {
+            ErasureCommand { client: &client, namespace, wait, output }.erase(&principal).await
+        }
+        PrincipalCommand::Erasure { token, wait } => {
+            ErasureCommand { client: &client, namespace, wait, output }.show_receipt(&token).await
         }
         PrincipalCommand::Receipt { token, wait } => {
             let request = client.principal_receipt(&parse_causal_token("--token", &token)?);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use prost_reflect::{DescriptorError, DescriptorPool, MethodDescriptor};
 use sojourn_base::status::{Failure, Reason};
-use sojourn_grpc::APPLICATION_SERVICES;
+use sojourn_grpc::HTTP_PORT_SERVICES;
 use sojourn_proto::FILE_DESCRIPTOR_SET;
 
 use super::json_writer::JsonWriter;
@@ -19,7 +19,7 @@ impl Schema {
     pub(crate) fn load() -> Result<Self, DescriptorError> {
         let pool = DescriptorPool::decode(FILE_DESCRIPTOR_SET)?;
         let mut methods = BTreeMap::new();
-        for service in pool.services().filter(|service| APPLICATION_SERVICES.contains(&service.full_name())) {
+        for service in pool.services().filter(|service| HTTP_PORT_SERVICES.contains(&service.full_name())) {
             let path = |method: &MethodDescriptor| format!("/{}/{}", service.full_name(), method.name());
             methods.extend(service.methods().map(|method| (path(&method), method)));
         }

@@ -106,6 +106,8 @@ const GRPC_METHODS: &[(&str, Option<Role>, RequestPriority)] = &[
     ("/sojourn.directory.v1.DirectoryService/SetPolicy", Some(Role::Admin), Normal),
     // List responses include only the namespaces for which the client has a grant.
     ("/sojourn.directory.v1.DirectoryService/ListPolicies", None, Normal),
+    ("/sojourn.directory.v1.ErasureService/ErasePrincipal", Some(Role::App), Logout),
+    ("/sojourn.directory.v1.ErasureService/GetErasureReceipt", Some(Role::Read), Normal),
     ("/sojourn.feed.v1.FeedService/Watch", Some(Role::Watch), Normal),
     ("/sojourn.feed.v1.ExplainService/Explain", Some(Role::Watch), Normal),
     ("/sojourn.export.v1.ExportService/Export", Some(Role::Export), Normal),
@@ -164,6 +166,7 @@ const AUDITED_METHODS: &[&str] = &[
     "EndSession",
     "EndAllSessions",
     "EndNamespace",
+    "ErasePrincipal",
     "BackchannelLogout",
     "SetPolicy",
     "Export",

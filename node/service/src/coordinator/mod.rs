@@ -93,7 +93,7 @@ pub use {inspect::TokenSubject, principals::GlobalLogoutOutcome};
 #[doc(hidden)]
 pub use crate::compat::coordinator::*;
 
-use self::principals::PrincipalAndPolicyReader;
+use self::principals::{ErasureTracker, PrincipalAndPolicyReader};
 
 /// The dependencies and settings from which a `Coordinator` is built.
 pub struct CoordinatorDependencies {
@@ -155,6 +155,7 @@ pub struct RequestCoordinator {
     /// The number of partitions in the cluster.
     pub partition_count: u32,
     principals_and_policies: PrincipalAndPolicyReader,
+    erasures: ErasureTracker,
     pub(crate) shutdown_token: CancellationToken,
     pub(crate) format_10: FormatSwitch,
     pub(crate) format_11: FormatSwitch,
@@ -186,6 +187,7 @@ impl RequestCoordinator {
                 parts.limits.clone(),
                 parts.region.clone(),
             ),
+            erasures: ErasureTracker::new(&parts.key_secret),
             engine: parts.engine,
             replica_client: parts.replicas,
             replica_lookup_service: parts.lookups,

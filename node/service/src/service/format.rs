@@ -58,7 +58,9 @@ impl super::SessionRequestService {
     #[doc(hidden)]
     #[must_use]
     pub fn is_internal_record(&self, key: Key) -> bool {
-        self.internal_record_keys.contains(&key) || key == self.coordinator.last_backup_key()
+        self.internal_record_keys.contains(&key)
+            || key == self.coordinator.last_backup_key()
+            || self.coordinator.is_erasure_progress_record(key)
     }
 }
 

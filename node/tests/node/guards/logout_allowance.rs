@@ -4,6 +4,7 @@ use rustix::process::Signal;
 use serde_json::json;
 use sojourn_proto::directory::v1 as directory;
 use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
+use sojourn_proto::directory::v1::erasure_service_client::ErasureServiceClient;
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
@@ -97,6 +98,9 @@ async fn assert_logouts_succeed<T>(
         ..Default::default()
     };
     directory.end_all_sessions(all).await.unwrap();
+    let erase =
+        directory::ErasePrincipalRequest { namespace: namespace(), principal: "ada".into(), options: None };
+    ErasureServiceClient::new(channel.clone()).erase_principal(erase).await.unwrap();
     let token = fixture.provider.logout_token(json!({ "sub": "ada" }));
     let mut http = HttpConnection::open(&fixture.api_address).await;
     assert_eq!(http.send_logout_token(OWN_NAMESPACE, &token).await.unwrap().status(), 200);

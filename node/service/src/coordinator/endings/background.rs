@@ -56,6 +56,7 @@ impl RequestCoordinator {
             &self.shutdown_token,
             self.clone().scan_repeatedly(scan_request),
         );
+        spawn.spawn_worker_until("endings.erase", &self.shutdown_token, self.clone().run_erasure_rounds());
     }
 
     async fn follow_decisions(self: Arc<Self>, scan_request: Arc<Notify>) {
@@ -97,6 +98,7 @@ impl RequestCoordinator {
         }
         let Some(record) = self.engine.read(key).await? else { return Ok(Vec::new()) };
         let record = Session::decode(&record.state, &self.decode_limits)?;
+        self.erasures.notice(key, &record);
         let namespace = &*record.birth.namespace;
         if key == self.principals_and_policies.policy_key(namespace) {
             if self.load_effective_policy(namespace).await?.may_end_sessions() {
@@ -105,7 +107,7 @@ impl RequestCoordinator {
             self.report_policy_enforcement(namespace).await?;
         }
         let entries = match Decision::from_record(&record) {
-            None => Vec::new(),
+            None => return self.load_sessions_of_erased_principal(&record).await,
             Some(Decision::Session(key)) => return Ok(vec![key]),
             Some(Decision::Principal(principal)) => {
                 self.load_listed_sessions(PrincipalName { namespace, principal: &principal }).await?
@@ -231,7 +233,7 @@ impl RequestCoordinator {
     }
 
     /// A node that is catching up would judge sessions by stale records.
-    async fn wait_until_serving(&self) {
+    pub(in crate::coordinator) async fn wait_until_serving(&self) {
         while self.check_ready().is_err() || !self.engine.is_caught_up() {
             tokio::time::sleep(FOLLOW_DELAY).await;
         }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sojourn_base::status::{Failure, REVOKE_REASON_NAMESPACE_LOGOUT};
 use sojourn_model::directory::SessionEndCause;
+use sojourn_model::directory::erasure::ERASURE_REASON;
 use sojourn_model::directory::policy::history::POLICY_TIMEOUT_REASON;
 use sojourn_model::directory::provider_logout::PROVIDER_LOGOUT_REASON;
 use sojourn_model::session::identity::LOGIN_CONFLICT_REASON;
@@ -94,8 +95,14 @@ pub(super) fn reason_for_cause(cause: &SessionEndCause) -> &str {
 /// Returns whether nodes give `reason` to the tombstones that they write for a logout of many sessions, or a limit.
 #[must_use]
 pub fn is_reason_of_indirect_logout(reason: &str) -> bool {
-    [GLOBAL_LOGOUT_REASON, SESSION_LIMIT_REASON, REVOKE_REASON_NAMESPACE_LOGOUT, PROVIDER_LOGOUT_REASON]
-        .contains(&reason)
+    [
+        GLOBAL_LOGOUT_REASON,
+        ERASURE_REASON,
+        SESSION_LIMIT_REASON,
+        REVOKE_REASON_NAMESPACE_LOGOUT,
+        PROVIDER_LOGOUT_REASON,
+    ]
+    .contains(&reason)
 }
 
 /// The writes that must precede the verdict on a session.

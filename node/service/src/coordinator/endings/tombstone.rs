@@ -5,6 +5,7 @@ use sojourn_base::status::{Failure, REVOKE_REASON_NAMESPACE_LOGOUT, Reason};
 use sojourn_model::command::Command;
 use sojourn_model::directory::Principal;
 use sojourn_model::directory::end_marker::EndMarker;
+use sojourn_model::directory::erasure::ERASURE_REASON;
 use sojourn_model::directory::policy::history::POLICY_TIMEOUT_REASON;
 use sojourn_model::session::hlc::timestamp_from_wall_ms;
 use sojourn_model::session::{Key, Revocation, Session, SessionValidity, SessionView, Stamp};
@@ -44,7 +45,8 @@ impl RequestCoordinator {
     ) -> Result<(), Failure> {
         // These endings judge a renamed key by itself, because it may be exempt or still in use.
         let covers_renamed_keys =
-            [GLOBAL_LOGOUT_REASON, REVOKE_REASON_NAMESPACE_LOGOUT, POLICY_TIMEOUT_REASON].contains(&reason);
+            [GLOBAL_LOGOUT_REASON, ERASURE_REASON, REVOKE_REASON_NAMESPACE_LOGOUT, POLICY_TIMEOUT_REASON]
+                .contains(&reason);
         if let Some(record) = record.filter(|_| !covers_renamed_keys) {
             self.end_renamed_keys(key, record).await;
         }
@@ -114,7 +116,7 @@ impl RequestCoordinator {
         };
         let marker = EndMarker { session_key, created_up_to_hlc, reason: reason.into() };
         let record = marker.current_record_key_and_expiry_ms(now_ms);
-        let changes = marker.to_changes(name.principal);
+        let changes = marker.to_changes(if reason == ERASURE_REASON { "" } else { name.principal });
         let committed =
             self.upsert_expiring_record(name.namespace, record, changes, options.clone(), deadline).await?;
         let for_format_7 = || Principal::default().end_session(&session_key, reason, 0, now_ms);

@@ -45,6 +45,10 @@ impl<T> DecodedRecordCache<T> {
         entries.insert(key, (state.clone(), value.clone()));
         Ok(value)
     }
+
+    pub(super) fn remove(&self, key: Key) {
+        self.0.lock().remove(&key);
+    }
 }
 
 #[cfg(test)]

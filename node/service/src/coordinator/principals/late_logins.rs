@@ -1,8 +1,9 @@
 //! Applies past global logouts to a Redis key whose user is recorded only now, after an upgrade or a new prefix rule.
 
 use sojourn_base::status::Failure;
+use sojourn_model::directory::erasure::last_logout_ms;
 use sojourn_model::directory::period::{logout_check_time_ms, logout_record_key};
-use sojourn_model::session::{Register, Session};
+use sojourn_model::session::Session;
 
 use super::PrincipalName;
 use crate::coordinator::RequestCoordinator;
@@ -27,12 +28,7 @@ impl RequestCoordinator {
                 let record = self.principals_and_policies.try_read_record(key, &progress.loaded_records)?;
                 let Some(record) = record else { continue };
                 let state = Session::decode(&record, &self.decode_limits)?;
-                // Each logout also writes the principal's name, which is the record's only attribute.
-                let attributes = state.body().into_iter().flat_map(|body| body.attributes.values());
-                if attributes
-                    .flat_map(Register::writes)
-                    .any(|write| write.timestamp().wall_ms() >= earliest_ms)
-                {
+                if last_logout_ms(&state).is_some_and(|at_ms| at_ms >= earliest_ms) {
                     return Ok(true);
                 }
             }

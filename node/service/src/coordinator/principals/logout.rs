@@ -35,8 +35,8 @@ pub struct GlobalLogoutOutcome {
 }
 
 /// A logout's options, split into those for its write and those for the final wait.
-struct LogoutOptions {
-    write: ResolvedWriteOptions,
+pub(super) struct LogoutOptions {
+    pub(super) write: ResolvedWriteOptions,
     consistency: Consistency,
     awaited_regions: RegionsToConfirmRevocation,
 }
@@ -216,7 +216,8 @@ impl RequestCoordinator {
             .sessions_newest_first(started_ms)
             .filter(|it| Some(it.key) != exempt_session && !is_retry)
             .collect();
-        let sessions_ended = self.end_logged_out_sessions(name, &entries, started_ms, deadline).await;
+        let sessions_ended =
+            self.end_logged_out_sessions(name, &entries, GLOBAL_LOGOUT_REASON, started_ms, deadline).await;
         self.wait_for_local_region(&committed, deadline).await;
         Ok(GlobalLogoutOutcome {
             receipt: self.confirm_logout(name, &committed, &options, deadline).await?,
@@ -226,7 +227,7 @@ impl RequestCoordinator {
 
     /// Waits for the region's other nodes to receive a global logout. It would otherwise end the login that often
     /// follows it, as after a password change.
-    async fn wait_for_local_region(&self, committed: &CommittedWrite, deadline: Deadline) {
+    pub(super) async fn wait_for_local_region(&self, committed: &CommittedWrite, deadline: Deadline) {
         let has_arrived = |regions: &ReplicationStatusByRegion| {
             regions.get(self.router.local_region()).is_none_or(|it| it.complete || it.replicas == 1)
         };
@@ -239,10 +240,11 @@ impl RequestCoordinator {
 
     /// Writes the tombstones for a global logout, and returns how many sessions it has ended. The logout is already
     /// in effect, so whatever fails or does not fit before the deadline is left to the background task.
-    async fn end_logged_out_sessions(
+    pub(super) async fn end_logged_out_sessions(
         &self,
         name: PrincipalName<'_>,
         entries: &[&SessionListEntry],
+        reason: &str,
         started_ms: u64,
         deadline: Deadline,
     ) -> usize {
@@ -266,8 +268,7 @@ impl RequestCoordinator {
                     false
                 }
                 EntryState::Ended(denial) => {
-                    denial.to_failure(0).metadata_value(REVOKE_REASON_METADATA_KEY)
-                        == Some(GLOBAL_LOGOUT_REASON)
+                    denial.to_failure(0).metadata_value(REVOKE_REASON_METADATA_KEY) == Some(reason)
                 }
                 state => matches!(state, EntryState::InFlight | EntryState::Unavailable),
             };
@@ -276,10 +277,7 @@ impl RequestCoordinator {
             let needs_marker = !state.is_gone() && state.record().is_none();
             if state.is_gone()
                 || needs_marker
-                    && self
-                        .end_session_by_key(name, entry.key, None, GLOBAL_LOGOUT_REASON, deadline)
-                        .await
-                        .is_ok()
+                    && self.end_session_by_key(name, entry.key, None, reason, deadline).await.is_ok()
             {
                 finalized.push(*entry);
             }
@@ -288,7 +286,7 @@ impl RequestCoordinator {
         entries.len() - unaffected_count
     }
 
-    async fn resolve_logout_options(
+    pub(super) async fn resolve_logout_options(
         &self,
         name: PrincipalName<'_>,
         options: WriteOptions,
@@ -305,7 +303,7 @@ impl RequestCoordinator {
         Ok(LogoutOptions { write, consistency, awaited_regions })
     }
 
-    async fn confirm_logout(
+    pub(super) async fn confirm_logout(
         &self,
         name: PrincipalName<'_>,
         committed: &CommittedWrite,

@@ -1,6 +1,7 @@
 //! Manages principals: their session lists, session limits and logouts, including those from identity providers.
 
 mod cache;
+mod erasure;
 mod history;
 mod import;
 mod late_logins;
@@ -13,6 +14,7 @@ mod session_limit;
 mod sessions;
 mod writes;
 
+pub(super) use erasure::ErasureTracker;
 pub(crate) use history::LoginState;
 pub(super) use login::{PendingLogin, SessionListEntryId, check_device_name};
 pub use logout::GlobalLogoutOutcome;

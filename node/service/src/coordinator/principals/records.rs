@@ -156,6 +156,11 @@ impl PrincipalAndPolicyReader {
         Ok(logouts)
     }
 
+    pub(super) fn evict_from_caches(&self, key: Key) {
+        self.principal_cache.remove(key);
+        self.principal_logouts_cache.remove(key);
+    }
+
     /// Returns the key of the record that stores a namespace's policy.
     pub(in crate::coordinator) fn policy_key(&self, namespace: &str) -> Key {
         NamespacePolicy::record_key(&self.secret_for_deriving_record_keys, namespace)

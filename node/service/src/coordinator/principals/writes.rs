@@ -31,6 +31,15 @@ impl RequestCoordinator {
         Ok(record.map(|record| Session::decode(&record.state, &self.decode_limits)).transpose()?)
     }
 
+    /// Returns those of the records that exist.
+    pub(super) async fn load_global_records(&self, keys: Vec<Key>) -> Result<Vec<Session>, Failure> {
+        let mut records = Vec::new();
+        for key in keys {
+            records.extend(self.load_global_record(key).await?);
+        }
+        Ok(records)
+    }
+
     /// Writes to one period's record, which is given by its key and its expiry time.
     pub(in crate::coordinator) async fn upsert_expiring_record(
         &self,

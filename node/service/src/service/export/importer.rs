@@ -89,6 +89,10 @@ impl SessionRequestService {
             shown: SessionIdSecretHash::FOR_UNROTATED_ID,
         };
         self.require_local_partition(target.partition)?;
+        if self.coordinator.is_erased_import(key, &session).await? {
+            response.ended += 1;
+            return Ok(());
+        }
         let mut options = ResolvedWriteOptions::default();
         if session.birth.redis_key_generation != RedisKeyGeneration::NONE {
             options.session_limits = Some(self.redis_key_service().prepare_key_import(deadline).await?);

@@ -7,6 +7,7 @@ mod commit;
 mod dry_run;
 pub(super) mod format;
 mod prune;
+mod redact;
 mod redis_key;
 mod run_step;
 pub(super) mod stalled;
