@@ -9,6 +9,7 @@ const MARKUP = `<img src=x onerror="document.title='x'"><b>'&amp;`;
 const REVERSING = "invoice\u202Efdp.exe";
 const RIGHT_TO_LEFT = "هاتف العمل (2)";
 const LONGEST_DEVICE = "W".repeat(128);
+const PURGE_TIMEOUT_MS = 120_000;
 
 async function createSession(region, namespace, principal, device) {
   const changes = { setAuth: { principal, level: 1 }, device };
@@ -136,6 +137,52 @@ async function watchesPartition(browser, url) {
   assert.equal(await stateIn("us", session), "console");
 }
 
+/** Erases a user during a network partition. */
+async function erasesUser(browser, url, size, scheme) {
+  const user = `${MARKUP} ${REVERSING} ${size}`;
+  const erased = await createSession("us", "shop", user, "Safari on iPhone");
+  const kept = await createSession("eu", "wiki", user, "Firefox on Linux");
+  const { page, problems } = await open(browser, size, scheme, url);
+  const paths = [];
+  page.on("request", (request) => paths.push(request.url().slice(url.length)));
+  await find(page, user, 2);
+  const confirm = async (text) => {
+    await page.waitForFunction(() => document.activeElement.matches("#erase-dialog[open] input"));
+    await page.keyboard.type(text);
+    await activate(page, "#erase-dialog .main");
+  };
+
+  // A canceled confirmation does not carry over, and neither an empty nor a partial one counts.
+  await activate(page, "[data-namespace=wiki] .erase");
+  await page.type("#erase-dialog[open] input", "erase");
+  await checkLayout(page, `erase-confirm-${size}`, "#erase-dialog");
+  await activate(page, "#erase-dialog .cancel");
+  await activate(page, "[data-namespace=shop] .erase");
+  await confirm("");
+  await confirm("eras");
+  assert(!paths.includes("console/erase-user"));
+
+  sojourn("link", "isolate", "us");
+  await confirm("e");
+  await expectTexts(page, ".regions li", ["ap logged out", "eu logged out", "us pending: waiting for us-1"]);
+  assert.equal(await stateIn("us", erased), "live");
+  await checkLayout(page, `erase-pending-${size}`);
+  sojourn("link", "rejoin", "us");
+  await page.waitForSelector("#logouts .confirmed", { timeout: PURGE_TIMEOUT_MS });
+  await expectTexts(page, ".regions li", ["✓ ap purged", "✓ eu purged", "✓ us purged"]);
+  await expectTexts(page, ".sessions bdi", ["Firefox on Linux"]);
+  assert.deepEqual([await stateIn("us", erased), await stateIn("us", kept)], ["erased", "live"]);
+  const [command] = await texts(page, "#logouts code");
+  assert.match(sojourn(...command.split(" ").slice(1)), /"purged"/);
+  await checkLayout(page, `erase-purged-${size}`);
+
+  for (const requested of paths) assert.match(requested, /^console\/[a-z-]+$/);
+  assert.equal(page.url(), url);
+  await activate(page, "#login");
+  await page.waitForFunction(() => !document.body.textContent.includes("onerror") && !document.querySelector(".erase"));
+  assert.deepEqual(problems, []);
+}
+
 async function turnsPages(browser, url) {
   for (let number = 0; number < 22; number += 1) await createSession("eu", "shop", "kiosk", `terminal ${number}`);
   const { page } = await open(browser, "desk", "light", url);
@@ -168,6 +215,8 @@ async function listsApiKeys(browser, url) {
 await runScenario({
   endsSessionsByKeyboard: (browser, url) => endsSessions(browser, url, "desk", "light"),
   endsSessionsOnPhone: (browser, url) => endsSessions(browser, url, "phone", "dark"),
+  erasesUserByKeyboard: (browser, url) => erasesUser(browser, url, "desk", "light"),
+  erasesUserOnPhone: (browser, url) => erasesUser(browser, url, "phone", "dark"),
   watchesPartition,
   turnsPages,
   listsApiKeys,

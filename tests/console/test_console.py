@@ -1,12 +1,10 @@
 """Runs the scenarios of operator.mjs and support.mjs in Chromium."""
 
-from pathlib import Path
-
 import pytest
 
+from tests.console.scenarios import scenario_runner
 from tests.support.cluster import Cluster
-from tests.support.nodejs import copy_scripts
-from tests.support.processes import run, running
+from tests.support.processes import running
 
 
 @pytest.fixture(scope="module")
@@ -17,14 +15,7 @@ def cluster(binaries, directory):
 
 @pytest.fixture(scope="module")
 def in_browser(cluster, directory, pytestconfig):
-    copy_scripts(Path(__file__).parent, directory, "puppeteer-core@24.43.1")
-    url = f"http://127.0.0.1:{cluster.nodes[0].operations_port}/"
-    screenshots = pytestconfig.option.screenshots or ""
-
-    def run_scenario(scenario: str, script: str = "operator.mjs") -> None:
-        run("node", directory / script, scenario, url, screenshots, env=cluster.environment())
-
-    return run_scenario
+    return scenario_runner(cluster, directory, pytestconfig)
 
 
 @pytest.fixture

@@ -277,7 +277,6 @@ impl GrpcApi {
         Routes::new(InterceptedService::new(self.cluster_service(), mark_as_internal))
             .add_service(InterceptedService::new(explanations, mark_as_internal))
             .add_service(InterceptedService::new(self.access_service(), mark_as_internal))
-            .add_service(InterceptedService::new(self.erasure_service(), mark_as_internal))
     }
 
     fn erasure_service(&self) -> ErasureServiceServer<ErasureServiceImpl> {

@@ -1,11 +1,12 @@
-//! The web console on the operations port, which shows the whole cluster. Operators can change its nodes
-//! and log users out.
+//! The web console on the operations port, which shows the whole cluster. Operators can change its nodes,
+//! and log out or erase users.
 //!
 //! The console uses the same gRPC services as any other client. It calls its own node in-process, and other
 //! nodes over TLS. Support requests go directly to the request service.
 
 mod actions;
 mod api_keys;
+mod erasure;
 mod hosts;
 mod login;
 mod page;
@@ -40,8 +41,9 @@ const CONCURRENT_EVENT_STREAMS_MAX: usize = 32;
 
 const END_SESSION_PATH: &str = "/console/end-session";
 const END_ALL_SESSIONS_PATH: &str = "/console/end-all-sessions";
+const ERASE_USER_PATH: &str = "/console/erase-user";
 /// The requests that must finish even if the browser disconnects.
-pub(crate) const LOGOUT_PATHS: [&str; 2] = [END_SESSION_PATH, END_ALL_SESSIONS_PATH];
+pub(crate) const LOGOUT_PATHS: [&str; 3] = [END_SESSION_PATH, END_ALL_SESSIONS_PATH, ERASE_USER_PATH];
 
 /// The dependencies for constructing a `Console`.
 pub struct ConsoleDependencies {
@@ -132,6 +134,8 @@ pub(crate) fn console_routes(console: SharedConsole, hosts: Arc<[String]>) -> Ro
         .route(END_SESSION_PATH, post(support::end_session))
         .route(END_ALL_SESSIONS_PATH, post(support::end_all_sessions))
         .route("/console/watch-logout", post(support::watch_logout))
+        .route(ERASE_USER_PATH, post(erasure::erase_user))
+        .route("/console/watch-erasure", post(erasure::watch_erasure))
         .route("/console/api-keys", post(api_keys::list_api_keys))
         .route("/console/plan", post(actions::plan_node_change))
         .route("/console/change", post(actions::apply_node_change))

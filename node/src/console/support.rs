@@ -45,14 +45,23 @@ pub(super) struct WatchLogoutParams {
 }
 
 impl UserParams {
-    fn name(&self) -> PrincipalName<'_> {
+    pub(super) fn name(&self) -> PrincipalName<'_> {
         PrincipalName { namespace: &self.namespace, principal: &self.user }
     }
 }
 
 impl Console {
-    fn support(&self) -> Result<&SupportService, ConsoleError> {
+    pub(super) fn support(&self) -> Result<&SupportService, ConsoleError> {
         self.support.as_ref().ok_or_else(node_starting_error)
+    }
+
+    /// Checks the login without extending it, because the page also polls while it is unattended.
+    pub(super) fn require_login_to_poll<'a>(
+        console: &'a SharedConsole,
+        headers: &HeaderMap,
+    ) -> Result<&'a Self, ConsoleError> {
+        let console = console.get().ok_or_else(node_starting_error)?;
+        console.login_registry.has_valid_login(headers).then_some(console).ok_or_else(login_required_error)
     }
 
     /// Sends a gRPC request that is not audited for other clients, and audits it as `method`.
@@ -117,14 +126,10 @@ pub(super) async fn watch_logout(
     headers: HeaderMap,
     Json(params): Json<WatchLogoutParams>,
 ) -> Result<Json<LogoutProgress>, ConsoleError> {
-    let console = console.get().ok_or_else(node_starting_error)?;
-    // The page polls by itself, which must not keep an unattended login alive.
-    if !console.login_registry.has_valid_login(&headers) {
-        return Err(login_required_error());
-    }
+    let console = Console::require_login_to_poll(&console, &headers)?;
     respond(console.support()?.watch_logout(&params.token).await)
 }
 
-fn respond<T>(result: Result<T, Failure>) -> Result<Json<T>, ConsoleError> {
+pub(super) fn respond<T>(result: Result<T, Failure>) -> Result<Json<T>, ConsoleError> {
     result.map(Json).map_err(|failure| to_console_error(failure.into_status()))
 }

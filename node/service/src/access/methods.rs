@@ -186,8 +186,8 @@ const AUDITED_METHODS: &[&str] = &[
 ];
 
 /// The console's lookups. Unlike the reads of applications, they are audited.
-const CONSOLE_LOOKUPS: [&str; 5] =
-    ["FindUser", "ViewSessions", "WatchLogout", "ViewApiKeys", "ExplainSession"];
+const CONSOLE_LOOKUPS: [&str; 6] =
+    ["FindUser", "ViewSessions", "WatchLogout", "WatchErasure", "ViewApiKeys", "ExplainSession"];
 
 /// Returns the method name without its service prefix if the method is audited, and `None` otherwise.
 pub(super) fn audited_method_name(path: &str) -> Option<&str> {

@@ -1,4 +1,4 @@
-//! Unstable. The console's support operations: finding a user, listing their sessions and ending them.
+//! Unstable. The console's support operations: finding a user, listing their sessions, and ending or erasing them.
 //!
 //! The console authenticates its operator, so no grant applies. Every operation is audited, including lookups. The
 //! results serialize to the JSON that the page receives, and contain neither session IDs nor values.
@@ -14,6 +14,7 @@ use serde::Serialize;
 use sojourn_base::status::Failure;
 use sojourn_model::directory::login_history::Login;
 use sojourn_model::session::{Key, Partition, SessionView};
+use sojourn_proto::directory::v1::ErasureReceipt;
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::Durability;
 
@@ -194,6 +195,20 @@ impl SupportService {
             coordinator.query_principal_logout_progress(&token, wait, deadline).await
         };
         Ok(self.run(Method::new("WatchLogout", Role::Read), "", None, watch).await?.into())
+    }
+
+    /// Starts to erase a user.
+    pub async fn erase_user(&self, name: PrincipalName<'_>) -> Result<ErasureReceipt, Failure> {
+        let erase = |deadline| self.service.coordinator.erase_principal(name, logout_options(), deadline);
+        let response =
+            self.run(Method::logout("ErasePrincipal", Role::App), name.namespace, None, erase).await?;
+        Ok(response.receipt.unwrap_or_default())
+    }
+
+    /// Reports how far an erasure has progressed.
+    pub async fn watch_erasure(&self, namespace: &str, token: &str) -> Result<ErasureReceipt, Failure> {
+        let watch = |_| self.service.coordinator.erasure_receipt(namespace, token);
+        self.run(Method::new("WatchErasure", Role::Read), namespace, None, watch).await
     }
 
     /// Like [`Caller::begin_audit`], in the console's name.

@@ -15,7 +15,7 @@ const CSS_CONTENT_TYPE: &str = "text/css; charset=utf-8";
 const JS_CONTENT_TYPE: &str = "text/javascript; charset=utf-8";
 
 /// The name, content type and content of each static file.
-const STATIC_FILES: [(&str, &str, &str); 15] = [
+const STATIC_FILES: [(&str, &str, &str); 17] = [
     ("style.css", CSS_CONTENT_TYPE, include_str!("style.css")),
     ("main.js", JS_CONTENT_TYPE, include_str!("main.js")),
     ("dom.js", JS_CONTENT_TYPE, include_str!("dom.js")),
@@ -30,6 +30,8 @@ const STATIC_FILES: [(&str, &str, &str); 15] = [
     ("names.js", JS_CONTENT_TYPE, include_str!("names.js")),
     ("session-state.js", JS_CONTENT_TYPE, include_str!("session-state.js")),
     ("logouts.js", JS_CONTENT_TYPE, include_str!("logouts.js")),
+    ("erasures.js", JS_CONTENT_TYPE, include_str!("erasures.js")),
+    ("receipts.js", JS_CONTENT_TYPE, include_str!("receipts.js")),
     ("api-keys.js", JS_CONTENT_TYPE, include_str!("api-keys.js")),
 ];
 

@@ -8,6 +8,7 @@ const REASONS = new Map([
   ["logout", "Logout"],
   ["console", "Ended in the console"],
   ["everywhere", "Global logout"],
+  ["erased", "User erased"],
   ["namespace", "Namespace logout"],
   ["oidc_logout", "OIDC logout"],
   ["sessions_max", "Evicted by the session limit"],

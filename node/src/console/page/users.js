@@ -1,9 +1,11 @@
-// Finds a user, lists their sessions, and ends them.
+// Finds a user, lists their sessions, and ends or erases them.
 
 import { byId, element, fillTable } from "./dom.js";
-import { clearConfirmedLogouts, watchLogout } from "./logouts.js";
+import { watchErasure } from "./erasures.js";
+import { watchLogout } from "./logouts.js";
 import { isolated, printable } from "./names.js";
 import { asOperator, openDialog, post } from "./operator.js";
+import { clearCompleteReceipts } from "./receipts.js";
 import { canEnd, stateOf } from "./session-state.js";
 import { moment } from "./units.js";
 
@@ -17,10 +19,15 @@ function askToEnd(title, facts, end) {
   const dialog = byId("end-dialog");
   byId("end-title").textContent = `${title}?`;
   dialog.querySelector("button.main").textContent = title;
+  askToConfirm(dialog, facts, end);
+}
+
+function askToConfirm(dialog, facts, action) {
+  dialog.querySelector("form").reset();
   const terms = Object.entries(facts).flatMap(([term, value]) => [element("dt", {}, term), element("dd", {}, value)]);
   dialog.querySelector("dl").replaceChildren(...terms);
   openDialog(dialog, async () => {
-    await end();
+    await action();
     // The button that opened the dialog is about to be replaced, so the focus goes to the result.
     dialog.close();
     byId("logouts").firstChild?.focus();
@@ -39,7 +46,12 @@ class SessionList {
       class: "danger",
       "aria-label": `End all sessions in ${namespace}`,
     });
-    const heading = element("div", { class: "bar" }, element("h4", {}, `Namespace ${namespace}`), endAll);
+    const facts = { User: isolated(user), Namespace: namespace };
+    const erase = button("Erase user", () => askToConfirm(byId("erase-dialog"), facts, () => this.#erase()), {
+      class: "danger erase",
+      "aria-label": `Erase user in ${namespace}`,
+    });
+    const heading = element("div", { class: "bar" }, element("h4", {}, `Namespace ${namespace}`), endAll, erase);
     this.element = element("article", { "data-namespace": namespace, tabindex: -1 }, heading, this.#body);
     this.#load(0);
   }
@@ -52,6 +64,12 @@ class SessionList {
         ? [element("strong", { class: "warn" }, hint), "Recorded a logout of "]
         : [`Ended all sessions (${progress.sessions_ended} known here) of `];
     this.#watch(element("span", {}, ...action), progress);
+  }
+
+  async #erase() {
+    const reload = () => this.element.isConnected && this.#load(0);
+    watchErasure(this.name, await post("erase-user", this.name), reload);
+    reload();
   }
 
   async #watch(action, progress) {
@@ -150,7 +168,7 @@ export function startUsers() {
     const { user, namespace } = Object.fromEntries(new FormData(form));
     // Each search has its own element, so that a slow response cannot replace a later one.
     const found = element("div", {}, "Searching…");
-    clearConfirmedLogouts();
+    clearCompleteReceipts();
     try {
       const matches = await asOperator(() => {
         byId("user").replaceChildren(found);

@@ -53,12 +53,14 @@ impl AccessPath {
 }
 
 /// The console's routes that read private data or end sessions, each with its method in the audit log.
-pub(super) const CONSOLE_ROUTES: [(&str, &str); 7] = [
+pub(super) const CONSOLE_ROUTES: [(&str, &str); 9] = [
     ("find-user", "FindUser"),
     ("user-sessions", "ViewSessions"),
     ("end-session", "EndSession"),
     ("end-all-sessions", "EndAllSessions"),
     ("watch-logout", "WatchLogout"),
+    ("erase-user", "ErasePrincipal"),
+    ("watch-erasure", "WatchErasure"),
     ("api-keys", "ViewApiKeys"),
     ("explain", "ExplainSession"),
 ];
