@@ -64,6 +64,9 @@ pub(crate) struct SecretsArgs {
     /// Write an application's credentials to this Secret; repeatable.
     #[arg(long = "client", value_name = "NAME=NAMESPACE/SECRET")]
     pub(crate) clients: Vec<ClientSecret>,
+    /// Write only a client's certificate to this Secret; repeatable.
+    #[arg(long = "certificate", value_name = "NAME=NAMESPACE/SECRET")]
+    pub(crate) certificates: Vec<ClientSecret>,
     /// Redis URL for applications, without a password.
     #[arg(long, value_name = "URL")]
     pub(crate) redis_url: String,

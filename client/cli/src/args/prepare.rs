@@ -33,6 +33,9 @@ pub(crate) struct PrepareClusterFilesArgs {
     /// Nodes to add, each as `REGION/NAME=HOST` or `REGION/NAME=HOST:PORT`.
     #[arg(value_name = "NODE")]
     pub(crate) nodes: Vec<String>,
+    /// Issue a certificate for an additional client, such as a forwarder; repeatable.
+    #[arg(long = "client", value_name = "NAME")]
+    pub(crate) clients: Vec<String>,
     /// Issue new certificates for all existing nodes and clients.
     #[arg(long)]
     pub(crate) renew: bool,

@@ -103,7 +103,7 @@ impl ClusterFilesOutputDir {
                 &render_http_sections(node, options).unwrap_or_default(),
             )?;
         }
-        for client in CLIENT_CERTIFICATE_NAMES {
+        for client in CLIENT_CERTIFICATE_NAMES.into_iter().chain(cluster.clients.iter().map(String::as_str)) {
             let dir = self.dir.join("clients").join(client);
             if dir.exists() && !args.renew {
                 continue;

@@ -38,6 +38,9 @@ pub(super) fn print(
             ));
         }
     }
+    for client in cluster.clients.iter().filter(|client| args.renew || args.clients.contains(client)) {
+        output.print_line(format!("Give client {client} the certificate in {dir}/clients/{client}"));
+    }
     let has_redis = changes.added.iter().any(|node| node.redis_port.is_some());
     let files = if has_redis { "Redis password and the certificates" } else { "client certificate" };
     output.print_line(format!("Give your applications the {files} in {dir}/clients/application"));

@@ -7,6 +7,7 @@ mod instructions;
 mod node_config;
 mod options;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -35,6 +36,9 @@ struct ClusterSpec {
     /// The DNS names and IP addresses that every node certificate lists in addition to the node's own host.
     #[serde(default)]
     certificate_names: Vec<String>,
+    /// The clients that have a certificate in addition to the standard ones.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    clients: BTreeSet<String>,
     /// The options that the cluster was created with, which are the defaults for added nodes.
     #[serde(default)]
     options: NodeOptions,
@@ -179,15 +183,16 @@ pub(crate) fn run(args: &PrepareClusterFilesArgs, output: &Output) -> Result<(),
         .iter()
         .try_for_each(|name| check_certificate_name(name))
         .map_err(CliError::Usage)?;
+    args.clients.iter().try_for_each(|name| check_client_name(name))?;
     let cluster_dir = ClusterFilesOutputDir::new(&args.dir);
     let existing = cluster_dir.read_cluster_spec()?;
     let defaults =
         existing.as_ref().map_or_else(NodeOptions::for_new_cluster, |cluster| cluster.options.clone());
     let options = defaults.with_arguments(args)?;
-    let changes_existing_nodes = args.renew || args.http.is_requested();
-    if nodes.is_empty() && !(changes_existing_nodes && existing.is_some()) {
+    let changes_existing_cluster = args.renew || args.http.is_requested() || !args.clients.is_empty();
+    if nodes.is_empty() && !(changes_existing_cluster && existing.is_some()) {
         let message = if existing.is_some() {
-            "specify a node to add, or use --renew or --http"
+            "specify a node to add, or use --renew, --http or --client"
         } else {
             "specify the cluster's nodes, each as REGION/NAME=HOST"
         };
@@ -213,6 +218,7 @@ pub(crate) fn run(args: &PrepareClusterFilesArgs, output: &Output) -> Result<(),
         }
         cluster.certificate_names.push(name.clone());
     }
+    cluster.clients.extend(args.clients.iter().cloned());
     if cluster.options.http.is_none() {
         cluster.options.http.clone_from(&options.http);
     } else if nodes.is_empty() && cluster.options.http != options.http {
@@ -223,6 +229,16 @@ pub(crate) fn run(args: &PrepareClusterFilesArgs, output: &Output) -> Result<(),
     cluster_dir.write_cluster_files(&cluster, &changes, &options, args)?;
     instructions::print(&cluster, &changes, args, output);
     Ok(())
+}
+
+/// The name also becomes a directory name, so it must not start with a dot.
+fn check_client_name(name: &str) -> Result<(), CliError> {
+    if is_valid_name(name) && !name.starts_with('.') {
+        return Ok(());
+    }
+    Err(CliError::Usage(format!(
+        "invalid client name {name:?}: use 1 to 64 characters from [a-z0-9_.-], without a leading dot"
+    )))
 }
 
 /// Derives the cluster ID from the name of the output directory, creating the directory if necessary.

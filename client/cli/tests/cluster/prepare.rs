@@ -64,6 +64,19 @@ fn new_cluster_serves_redis_with_tls_and_one_password() {
 }
 
 #[test]
+fn an_added_client_is_renewed_with_the_others() {
+    let workstation = Workstation::new();
+    workstation.prepare("eu/a=a.example");
+    workstation.prepare("--client forward.logouts");
+    let first = workstation.read("clients/forward.logouts/client.pem");
+    workstation.prepare("--renew");
+    assert_ne!(workstation.read("clients/forward.logouts/client.pem"), first);
+    for name in ["..", "a/b", "Upper"] {
+        assert_eq!(workstation.try_prepare(&format!("--client {name}")).status.code(), Some(2), "{name}");
+    }
+}
+
+#[test]
 fn nodes_on_one_host_get_different_redis_ports() {
     let workstation = Workstation::new();
     workstation.prepare("eu/a=127.0.0.1:7001 eu/b=localhost:6380 eu/c=other.example");

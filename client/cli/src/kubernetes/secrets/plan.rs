@@ -71,7 +71,7 @@ impl Installation<'_> {
         ids.extend(given.into_iter().flatten().map(|name| self.local_id(name)));
         ids.extend(args.other_regions.iter().map(|region| self.join_id(region)));
         ids.extend(args.http_url.is_some().then(|| self.generated_id("api-keys")));
-        ids.extend(args.clients.iter().map(client_id));
+        ids.extend(args.clients.iter().chain(&args.certificates).map(client_id));
         ids
     }
 
@@ -86,6 +86,12 @@ impl Installation<'_> {
             for name in BUILT_IN_CLIENTS {
                 let id = self.generated_id(name);
                 let entries = self.certificate_entries(authority, &id, &Subject::Client { name })?;
+                self.update(&mut plan, id, entries)?;
+            }
+            for client in &self.args.certificates {
+                let id = self.unshared_client_id(client)?;
+                let entries =
+                    self.certificate_entries(authority, &id, &Subject::Client { name: &client.client })?;
                 self.update(&mut plan, id, entries)?;
             }
         }
@@ -243,10 +249,7 @@ impl Installation<'_> {
         redis_password: &str,
         api_keys: &Entries,
     ) -> Result<(), CliError> {
-        let id = client_id(client);
-        if self.secret_ids().iter().filter(|other| **other == id).count() > 1 {
-            return Err(CliError::Usage(format!("Secret {id} has more than one use; choose another name")));
-        }
+        let id = self.unshared_client_id(client)?;
         let mut entries = match authority {
             Some(authority) => {
                 self.certificate_entries(authority, &id, &Subject::Client { name: &client.client })?
@@ -367,6 +370,14 @@ impl Installation<'_> {
 
     fn owner(&self) -> String {
         format!("{}/{}", self.namespace, self.args.name)
+    }
+
+    fn unshared_client_id(&self, client: &ClientSecret) -> Result<SecretId, CliError> {
+        let id = client_id(client);
+        if self.secret_ids().iter().filter(|other| **other == id).count() > 1 {
+            return Err(CliError::Usage(format!("Secret {id} has more than one use; choose another name")));
+        }
+        Ok(id)
     }
 
     fn join_id(&self, region: &str) -> SecretId {
