@@ -13,24 +13,19 @@ from pathlib import Path
 
 from tests.benchmarks.usage import counter, cpu_us, wait_until_idle
 from tests.benchmarks.valkey import SET, run_load, write_each_key
-from tests.support import tools
 from tests.support.cluster import Cluster
 from tests.support.databases import Postgres
 from tests.support.forwarder import Forwarder
 from tests.support.kafka import Kafka
 from tests.support.polling import wait_until
 from tests.support.ports import reserve_ports
-from tests.support.processes import running, wait_for_server
-from tests.support.web import fetch
+from tests.support.proxies import running_proxy
 from tests.support.webhook import new_secret
 
 SESSION_COUNTS = (30_000, 300_000)
 WRITTEN_KEY_COUNT = 100_000
 WRITE_COUNT = 240_000
-NGINX_CONFIG = """
-daemon off; pid nginx.pid; error_log stderr; events {{}}
-http {{ access_log off; keepalive_requests 1000000; server {{ listen 127.0.0.1:{port}; return 204; }} }}
-"""
+NGINX_CONFIG = "events {{}} http {{ access_log off; server {{ listen 127.0.0.1:{port}; return 204; }} }}"
 
 
 def catch_up(forwarder: Forwarder) -> float:
@@ -55,12 +50,10 @@ def start_forwarder(cluster: Cluster, options: list[object]) -> Forwarder:
 
 
 def start_webhook(stack: ExitStack, directory: Path) -> list[object]:
-    tools.apt("nginx-light")
-    port, config, secret, log = reserve_ports(), directory / "nginx.conf", directory / "secret", directory / "nginx.log"
+    port, config, secret = reserve_ports(), directory / "nginx.conf", directory / "secret"
     config.write_text(NGINX_CONFIG.format(port=port))
     secret.write_text(new_secret())
-    nginx = stack.enter_context(running("nginx", "-p", directory, "-c", config, log=log))
-    wait_for_server(nginx, log, lambda: fetch(port, "/").status == 204)
+    stack.enter_context(running_proxy("nginx", config, port))
     return ["--to", f"http://127.0.0.1:{port}/", "--secret-file", secret]
 
 
