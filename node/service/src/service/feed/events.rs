@@ -1,7 +1,7 @@
 //! Turns writes into change feed events.
 
 use bytes::Bytes;
-use sojourn_model::directory::erasure::Erasure;
+use sojourn_model::directory::erasure::{Erasure, hash_principal};
 use sojourn_model::directory::{EndedSessions, sessions_ended_by_write};
 use sojourn_model::feed::{WriteEvent, WriteEventKind, derive_event, new_user_generation};
 use sojourn_model::session::codec::split_ended_principal;
@@ -11,6 +11,7 @@ use sojourn_proto::feed::v1::watch_event::Event;
 use sojourn_storage::engine::LogEntry;
 
 use super::outbox::{EventSource, Outbox, encode_key, session_event};
+use super::request::EventFilter;
 use super::values::{KnownContent, encode_changes};
 
 // The indexes of the events that one write can have. They are part of the events' IDs, so they must not change.
@@ -142,8 +143,9 @@ pub(super) async fn report_global_write(outbox: &mut Outbox, write: &Write<'_>) 
     {
         report_logouts(outbox, write, &ended);
     }
-    if !outbox.filter.revocations_only
-        && let Some(erasure) = Erasure::written_by(&fragment, write.dot)
+    let EventFilter { namespace, principal, .. } = &outbox.filter;
+    if let Some(erasure) = Erasure::written_by(&fragment, write.dot)
+        && (principal.is_empty() || erasure.principal_hash == hash_principal(namespace, principal))
     {
         outbox.push_erasure(write.partition, EventSource::Write(write.dot, ERASURE_EVENT), &erasure);
     }
