@@ -69,9 +69,10 @@ class Consumer:
             elif kind == "state":
                 rows[event["key"]] = event
                 unconfirmed.get(partition, set()).discard(event["key"])
-            elif kind in ("revoked", "expired") and (row := rows.get(event["key"])):
-                if (row["generation"] or "") <= (event["generation"] or ""):
-                    del rows[event["key"]]
+            elif kind in ("revoked", "expired"):
+                generation = rows.get(event["key"], {}).get("generation")
+                if (generation or "") <= (event["generation"] or ""):
+                    rows.pop(event["key"], None)
         return {key: row["principal"] for key, row in rows.items()}
 
 

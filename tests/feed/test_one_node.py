@@ -39,7 +39,9 @@ def test_restart_keeps_users_and_reports_each_expiry_once(cluster, binaries):
     write(cluster, shared, "third of bob")
     cluster.call("eu", "Update", sessionId=shared, changes={"setAuth": {"principal": "ada"}})
     (node,) = cluster.nodes
-    wait_until("the idle content is dropped", lambda: node.metric("sojourn_expired_sessions_total", "idle") == len(idle))
+    wait_until(
+        "the idle content is dropped", lambda: node.metric("sojourn_expired_sessions_total", "idle") == len(idle)
+    )
     restart(node, binaries)
 
     with everyone.connected():
@@ -79,7 +81,9 @@ def test_values_reveal_no_redis_session_id(cluster, kind, options):
         consumer.wait_for(kind, [login(cluster, "last")[1]])
         redis("DEL", name, "index", "deadlines")
     shown = consumer.output.read_text()
-    found = [text for text in (name, member, value) if text in shown or base64.b64encode(text.encode()).decode() in shown]
+    found = [
+        text for text in (name, member, value) if text in shown or base64.b64encode(text.encode()).decode() in shown
+    ]
     assert found == [value]
 
 

@@ -10,7 +10,6 @@ import pytest
 
 from tests.forward.application import PARTITIONS
 from tests.support.polling import DEADLINE_S, wait_until
-from tests.support.processes import run
 
 
 @pytest.fixture
@@ -72,16 +71,6 @@ def test_cursor_advances_without_events(app, cursor):
 def test_cursor_without_positions_is_a_gap(app, cursor):
     cursor.write_bytes(b"\x01")
     assert [event["event"] for event in resume(app, cursor, 1)] == ["missed"] * (PARTITIONS + 1)
-
-
-def test_cursor_files_work_in_both_releases(app, cursor, pytestconfig):
-    old = pytestconfig.option.old_binaries or pytest.skip("this needs --old-binaries")
-    key = app.log_in().key
-    assert key in run(
-        old / "sojourn", *app.cluster.command[1:], "watch", app.namespace, "--cursor", cursor, "--count=1"
-    )
-    key = app.log_in().key
-    assert [event["key"] for event in resume(app, cursor, 1)] == [key]
 
 
 def test_states(app):

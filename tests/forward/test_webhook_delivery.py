@@ -2,10 +2,7 @@
 
 import json
 
-import pytest
-
-from tests.forward.application import FAST_FEED, PARTITIONS, Application
-from tests.support.cluster import Cluster
+from tests.forward.application import PARTITIONS
 from tests.support.webhook import new_secret
 
 
@@ -73,28 +70,3 @@ def test_gaps_are_forwarded_counted_and_logged(app, webhook, tmp_path):
     assert sorted(it["data"]["partition"] for it in webhook.wait_for("feed.missed")) == [*range(PARTITIONS + 1)]
     assert forwarder.metric("gaps_total") == PARTITIONS + 1
     assert "gap" in json.loads(forwarder.log.read_text().splitlines()[0])["message"]
-
-
-def test_old_nodes_can_be_archived_but_need_an_upgrade_to_forward(binaries, pytestconfig, webhook, tmp_path, stack):
-    old = (pytestconfig.option.old_binaries or pytest.skip("this needs --old-binaries")).resolve()
-    cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=1))
-    cluster.configure(FAST_FEED)
-    (node,) = cluster.nodes
-    node.start(old)
-    node.wait_until_ready()
-    app = Application(cluster, tmp_path, stack)
-    app.cli("watch", f"--cursor={tmp_path}/cursor", "--count=0")
-    app.cli("archive", f"--dir={tmp_path}/ended", "--count=0")
-    key = app.log_out(app.log_in())
-
-    app.cli("archive", f"--dir={tmp_path}/ended", "--count=1")
-    line = json.loads((tmp_path / "ended/ended-000001.jsonl").read_text())
-    assert (line["key"], line["id"]) == (key, None)
-    forwarder = app.forwarder(*webhook.destination(), "--cursor=cursor")
-    assert "upgrade all nodes" in forwarder.startup_error()
-
-    node.stop()
-    node.start(binaries)
-    node.wait_until_ready()
-    forwarder.start()
-    assert webhook.wait_for("session.revoked")[0]["subject"] == key

@@ -1,11 +1,15 @@
 """The change feed during an upgrade from a release without event IDs."""
 
+import json
+
 import pytest
 
 from tests.feed.consumer import Consumer, login, logout, restart
+from tests.forward.application import FAST_FEED, Application
 from tests.support.cluster import Cluster
 from tests.support.polling import wait_until
 from tests.support.processes import run_combined
+from tests.support.webhook import Webhook
 
 
 def test_old_cursors_and_old_clients_resume(pytestconfig, binaries, tmp_path):
@@ -43,6 +47,33 @@ def test_old_cursors_and_old_clients_resume(pytestconfig, binaries, tmp_path):
         restart(last, binaries)
         log_in_and_out()
         moving.catch_up("revoked", ended)
-        cluster.command = cluster.command_at(first)
+        old_command, cluster.command = cluster.command, cluster.command_at(first)
         assert all(event["id"] for event in away.catch_up("revoked", ended).events())
+        log_in_and_out()
+        cluster.command = old_command
+        away.catch_up("revoked", ended)
         assert not away.events("missed") + moving.events("missed")
+
+
+def test_old_nodes_can_be_archived_but_need_an_upgrade_to_forward(binaries, pytestconfig, tmp_path, stack):
+    old = (pytestconfig.option.old_binaries or pytest.skip("this needs --old-binaries")).resolve()
+    webhook = stack.enter_context(Webhook(tmp_path / "webhook")).start()
+    cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=1))
+    cluster.configure(FAST_FEED)
+    (node,) = cluster.nodes
+    node.start(old)
+    node.wait_until_ready()
+    app = Application(cluster, tmp_path, stack)
+    app.cli("watch", f"--cursor={tmp_path}/cursor", "--count=0")
+    app.cli("archive", f"--dir={tmp_path}/ended", "--count=0")
+    key = app.log_out(app.log_in())
+
+    app.cli("archive", f"--dir={tmp_path}/ended", "--count=1")
+    line = json.loads((tmp_path / "ended/ended-000001.jsonl").read_text())
+    assert (line["key"], line["id"]) == (key, None)
+    forwarder = app.forwarder(*webhook.destination(), "--cursor=cursor")
+    assert "upgrade all nodes" in forwarder.startup_error()
+
+    restart(node, binaries)
+    forwarder.start()
+    assert webhook.wait_for("session.revoked")[0]["subject"] == key
