@@ -155,6 +155,9 @@ async fn boot_node(
         .map_err(|_| StartFailure::StartupCheckFailedOrJoinRejected)?;
     engine.set_replica_id(replica);
     engine.start_workers();
+    if let Some(age_ms_max) = plan.shape.log_age_ms_max {
+        engine.start_purging(age_ms_max).map_err(|_| StartFailure::StartupCheckFailedOrJoinRejected)?;
+    }
     let (membership_sender, membership) = watch::channel(Arc::new(Membership::from(&*state)));
     let context = Arc::new(NodeContext {
         node_id: process.0,

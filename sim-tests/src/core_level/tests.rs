@@ -33,6 +33,7 @@ fn three_region_shape() -> SimClusterConfig {
         fsync_latency: LatencyRange { latency_us_min: 200, latency_us_max: 2_000 },
         raft_entries_between_snapshots: None,
         transfer_chunk_bytes_max: None,
+        log_age_ms_max: None,
         sessions_per_principal_max: None,
         first_node_bootstraps_alone: false,
         redis_web_users_per_region: 0,

@@ -48,6 +48,7 @@ pub(super) struct SimNode {
     pub(super) disk_error_count: Arc<AtomicU64>,
     pub(super) config: Config,
     pub(super) minority: MinorityPolicy,
+    pub(super) log_age_ms_max: Option<u64>,
     pub(super) rng_seed: u64,
     pub(super) process_start_count: AtomicU32,
     pub(super) process_state: Mutex<ProcessState>,
@@ -134,6 +135,9 @@ impl SimNode {
         node.advertise = Some(advertise);
         node.seeds = node.seeds.iter().map(|seed| self.fault_layer.current_address(seed)).collect();
         let mut config = ExtendedConfig::from(config);
+        if let Some(age_ms_max) = self.log_age_ms_max {
+            config.extensions.engine.log_age_ms_max = age_ms_max;
+        }
         config.extensions.replication.minority = match self.minority {
             MinorityPolicy::Serve => config::MinorityPolicy::Serve,
             MinorityPolicy::Stop => config::MinorityPolicy::Stop,

@@ -214,6 +214,7 @@ impl SimulatedWorld {
             disk_error_count: Arc::default(),
             config,
             minority: shape.minority,
+            log_age_ms_max: shape.log_age_ms_max,
             rng_seed,
             process_start_count: Default::default(),
             process_state: Mutex::new(ProcessState::Running),

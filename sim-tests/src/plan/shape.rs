@@ -100,6 +100,9 @@ pub struct SimClusterConfig {
     /// The size limit of each node's replication log on disk (`engine.log_disk_bytes_max`). With a smaller
     /// log, the entries that an offline peer needs for catching up are deleted sooner.
     pub log_disk_bytes_max: u64,
+    /// If set, the age at which nodes purge log entries and outdated data (`engine.log_age_ms_max`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_age_ms_max: Option<u64>,
     /// The maximum size of one block of a node's replication log, in bytes (`engine.block_bytes_max`).
     #[serde(rename = "block_bytes_max")]
     pub log_block_bytes_max: usize,

@@ -18,7 +18,10 @@ const CLUSTER_SIMPLIFICATIONS: [fn(&mut Plan); 10] = [
         plan.shape.absolute_timeout_ms = plan.shape.absolute_timeout_ms.max(12 * HOUR_MS);
         plan.shape.idle_timeout_ms = plan.shape.idle_timeout_ms.max(HOUR_MS);
     },
-    |plan| plan.shape.log_disk_bytes_max = plan.shape.log_disk_bytes_max.max(64 << 20),
+    |plan| {
+        plan.shape.log_disk_bytes_max = plan.shape.log_disk_bytes_max.max(64 << 20);
+        plan.shape.log_age_ms_max = None;
+    },
     |plan| plan.shape.cache_bytes_max = plan.shape.cache_bytes_max.max(64 << 20),
     |plan| plan.shape.peer_buffer_bytes_max = plan.shape.peer_buffer_bytes_max.max(16 << 20),
 ];

@@ -32,6 +32,8 @@ pub fn generate_simulation_plan(seed: u64, level: SimulationDetailLevel) -> Plan
         SimulationDetailLevel::FullStack => (rng.sample_uniform(60_000, 75_000), 60_000),
     };
     let mut shape = shape::generate_cluster_shape(&mut rng, level, chaos_duration_ms);
+    shape.log_age_ms_max =
+        rng.gen_bool_with_percent_chance(15).then(|| rng.sample_log_uniform(2_000, 20_000));
     let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::Faults);
     let faults = faults::generate_faults(&mut rng, level, &shape, chaos_duration_ms);
     if faults.iter().any(|planned| planned.fault.class() == FaultClass::LongOutage) {

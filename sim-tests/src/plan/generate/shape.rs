@@ -77,6 +77,7 @@ pub(super) fn generate_cluster_shape(
         fsync_latency: pick_latency_range(rng, (50, 3_000), 8),
         raft_entries_between_snapshots: None,
         transfer_chunk_bytes_max: None,
+        log_age_ms_max: None,
         sessions_per_principal_max: None,
         first_node_bootstraps_alone: false,
         redis_web_users_per_region: 0,

@@ -53,6 +53,7 @@ fn example_shape() -> SimClusterConfig {
         fsync_latency: latency_from(800),
         raft_entries_between_snapshots: None,
         transfer_chunk_bytes_max: None,
+        log_age_ms_max: None,
         sessions_per_principal_max: None,
         first_node_bootstraps_alone: false,
         redis_web_users_per_region: 0,

@@ -51,6 +51,7 @@ pub(super) fn default_cluster_shape(rng: &mut StdRng, level: SimulationDetailLev
         fsync_latency: LatencyRange { latency_us_min: 100, latency_us_max: 2_000 },
         raft_entries_between_snapshots: None,
         transfer_chunk_bytes_max: None,
+        log_age_ms_max: None,
         sessions_per_principal_max: None,
         first_node_bootstraps_alone: false,
         redis_web_users_per_region: 0,
