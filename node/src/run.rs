@@ -403,6 +403,17 @@ impl RunningRedisServer {
     }
 }
 
+/// Reading a long log takes seconds, during which the calling task must keep answering liveness probes.
+async fn open_engine(
+    store: Arc<dyn Store>,
+    config: EngineConfig,
+    env: Environment,
+) -> Result<Arc<Engine>, RunError> {
+    let spawn = env.spawn.clone();
+    let opened = spawn.run_blocking(move || Engine::open(store, config, env)).await;
+    Ok(opened.ok_or_else(|| RunError::Runtime("the storage engine's startup was aborted".to_owned()))??)
+}
+
 struct RunningNode {
     peer_channels: Arc<dyn PeerChannels>,
     engine: Arc<Engine>,
@@ -441,7 +452,7 @@ impl RunningNode {
             limits: config.session.clone(),
             ..config.engine.clone()
         };
-        let engine = Engine::open(store.clone(), engine_config, env.clone())?;
+        let engine = open_engine(store.clone(), engine_config, env.clone()).await?;
         engine.set_replica_id(membership_handle.replica_id());
         if extensions.engine.is_log_size_automatic {
             engine.allow_log_growth();
