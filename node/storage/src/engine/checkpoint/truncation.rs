@@ -6,7 +6,7 @@ use crate::engine::error::EngineError;
 use crate::engine::shared::EngineShared;
 
 impl EngineShared {
-    pub(super) fn is_log_too_large(&self) -> bool {
+    pub(in crate::engine) fn is_log_too_large(&self) -> bool {
         self.log.disk_and_unwritten_bytes().0 > self.log_capacity.lock().limit_bytes()
     }
 

@@ -555,11 +555,11 @@ async fn oversized_log_drops_checkpointed_blocks_without_new_checkpoint() {
     }
     shared.run_checkpoint().await.unwrap();
     let mut pacing = shared.new_checkpoint_pacing();
-    while !shared.log.exceeds_disk_limit() {
+    while !shared.is_log_too_large() {
         change().await;
     }
     shared.truncate_log_if_too_large().await.unwrap();
-    assert!(!shared.log.exceeds_disk_limit() && !shared.should_checkpoint(&mut pacing));
+    assert!(!shared.is_log_too_large() && !shared.should_checkpoint(&mut pacing));
     let engine = node.crash_and_reopen(engine);
     assert_eq!(read_attribute(&engine, 1, "small").await.unwrap(), "y");
 }

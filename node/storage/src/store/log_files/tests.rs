@@ -65,6 +65,22 @@ fn blocks_survive_restarts_and_obsolete_files_are_deleted() {
 }
 
 #[test]
+fn erased_block_is_not_mistaken_for_a_torn_write() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = LogFiles::open(directory.path()).unwrap();
+    (1..=3).for_each(|number| write_block(&log, number, number as u8, 50));
+    log.append_block_changes(&[(1, None), (2, Some(vec![9; 20]))]).unwrap();
+    log.erase_dead_blocks().unwrap();
+    drop(log);
+    let file = fs::read(&list_files(directory.path())[0]).unwrap();
+    assert_eq!([1, 2, 3].map(|byte| file.windows(50).any(|it| it == [byte; 50])), [false, false, true]);
+    assert_eq!(
+        summarize_blocks(&LogFiles::open(directory.path()).unwrap()),
+        [(2, (9, 20)), (3, (3, 50))].into()
+    );
+}
+
+#[test]
 fn torn_tail_is_truncated_and_writes_continue() {
     for cut in [1, 30, 60, 130, 170] {
         let directory = tempfile::tempdir().unwrap();
