@@ -122,6 +122,11 @@ class Api:
     def in_replay(self, cursors: Any, user: str) -> set[str]:
         return found_in(b"".join(event.SerializeToString() for event in self.replay(cursors)), user)
 
+    def expect_login_in_replay(self, cursors: Any, user: str) -> None:
+        """Logs in again if the write has left the log, or went to another node."""
+        expected = {f"name-of-{user}", f"value-of-{user}"}
+        wait_until("a replay has the login", lambda: self.log_in(user) and self.in_replay(cursors, user) == expected)
+
     def in_export(self, user: str) -> set[str]:
         data = b""
         for cursor in self.cursors():

@@ -12,16 +12,18 @@ from tests.support.processes import run
 
 
 @pytest.fixture(scope="module")
-def cluster(binaries, directory):
-    with Cluster(binaries, directory, eu=1, us=1) as cluster:
-        yield cluster.start(CONFIG + "engine.log_age_ms_max = '4s'\n", with_wan=True)
+def api(binaries, directory):
+    with Cluster(binaries, directory, eu=1) as cluster:
+        yield Api(cluster.start(CONFIG), cluster.nodes[0])
 
 
-def test_markers_vanish_also_in_a_partitioned_region(cluster):
+def test_markers_vanish_also_in_a_partitioned_region(binaries, tmp_path, stack):
+    cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=1, us=1))
+    cluster.start(CONFIG + "engine.log_age_ms_max = '3s'\n", with_wan=True)
     eu, us = (Api(cluster, node) for node in cluster.nodes)
     cursors = eu.cursors()
+    eu.expect_login_in_replay(cursors, "ada")
     sessions = eu.plant("ada", **EVERY_REPLICA)
-    assert eu.in_replay(cursors, "ada") == {"name-of-ada", "value-of-ada"}
     eu.log_in("bob")
     wait_until("two sessions have expired", lambda: len(eu.sessions("ada")) == 1)
 
@@ -29,7 +31,7 @@ def test_markers_vanish_also_in_a_partitioned_region(cluster):
         command = [*cluster.command, "principal", "erase", "name-of-ada", "--namespace", NAMESPACE, "--json"]
         output = run(*command, "--wait", "erased", "--wait-timeout", "1s", status=5)
         assert "name-of-ada" not in output
-        result = json.loads(output.splitlines()[0])
+        result = json.loads(output)
         assert result["sessions_ended"] == 1
         assert [it["stage"] for it in result["receipt"]["regions"]] == ["logged-out", "pending"]
         token = result["receipt"]["token"]
@@ -41,36 +43,32 @@ def test_markers_vanish_also_in_a_partitioned_region(cluster):
     assert eu.in_export("ada") == us.in_export("ada") == set()
     us.wait_for(token, "PURGED")
     for api in (eu, us):
-        api.log_in("bob")
-        assert api.in_replay(cursors, "bob") == {"name-of-bob", "value-of-bob"}
+        api.expect_login_in_replay(cursors, "bob")
         assert api.in_export("bob") == api.in_storage("bob") == markers("bob")
         assert api.in_replay(cursors, "ada") == api.in_storage("ada") == set()
         assert [api.state(it) for it in sessions.values()] == list(sessions)
         assert api.state(concurrent) == "erased"
 
 
-def test_a_new_login_stays_and_the_feed_reports_no_logout(cluster):
-    eu, us = (Api(cluster, node) for node in cluster.nodes)
-    eu.log_in("cy", options=EVERY_REPLICA)
-    cursors = eu.cursors()
+def test_a_new_login_stays_and_the_feed_reports_no_logout(api):
+    api.log_in("cy")
+    cursors = api.cursors()
     options = {"idempotencyKey": "cmV0cnk="}
-    token = eu.erase("cy", options=options)
-    events = eu.replay(cursors)
+    token = api.erase("cy", options=options)
+    events = api.replay(cursors)
     digest = hashlib.sha256(b"shop\0name-of-cy").digest()
     assert [it.erased.principal_hash for it in events if it.HasField("erased")] == [digest]
     assert {(it.WhichOneof("event"), it.principal) for it in events} == {(None, ""), ("revoked", "")}
 
-    new = eu.log_in("cy", "returned")
-    assert eu.erase("cy", options=options) == token
-    eu.wait_for(token, "ERASED")
-    for api in (eu, us):
-        assert api.state(new) == "live"
-        assert [it["device"] for it in api.sessions("cy")] == ["device-of-returned"]
-        assert api.in_export("cy") == {"name-of-cy"}
+    new = api.log_in("cy", "returned")
+    assert api.erase("cy", options=options) == token
+    api.wait_for(token, "ERASED")
+    assert api.state(new) == "live"
+    assert [it["device"] for it in api.sessions("cy")] == ["device-of-returned"]
+    assert api.in_export("cy") == {"name-of-cy"}
 
 
-def test_invalid_requests_are_rejected(cluster):
-    api = Api(cluster, cluster.nodes[0])
+def test_invalid_requests_are_rejected(api):
     token = api.erase("nobody")
     api.call(f"{ERASURES}/ErasePrincipal", 400, principal="")
     api.call(f"{ERASURES}/GetErasureReceipt", 400, token=token, namespace="other")

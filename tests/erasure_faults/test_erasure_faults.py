@@ -53,8 +53,7 @@ def test_five_nodes_with_a_partition_an_absent_node_and_a_restart(binaries, tmp_
 
     for api, cursor in zip(apis, cursors, strict=True):
         assert api.in_storage("ada") == api.in_replay(cursor, "ada") == set(), api.node.name
-        api.log_in("bob", options=EVERY_REPLICA)
-        assert api.in_replay(cursor, "bob") == {"name-of-bob", "value-of-bob"}
+        api.expect_login_in_replay(cursor, "bob")
         assert api.in_export("bob") == api.in_storage("bob") == markers("bob")
         states = {api.state(it) for it in [*sessions, *ended.values(), *concurrent.values(), contested]}
         assert states - {"login_conflict"} == set(ended)
@@ -72,17 +71,19 @@ def test_redis_keys_tokens_and_the_audit_log(binaries, tmp_path, stack):
     assert not native.call(f"{tokens}/Introspect", accessToken=token)["active"]
 
     redis = stack.enter_context(node.connect())
-    for user in ("bob", "ada"):
+    # Only IDs with the length of Express's have its logout rule.
+    keys = {user: f"sess:{user:x<32}" for user in ("bob", "ada")}
+    for user, key in keys.items():
         value = json.dumps({"cookie": {}, "passport": {"user": f"name-of-{user}"}, "note": f"value-of-{user}"})
-        redis("SET", f"sess:{user}", value)
+        redis("SET", key, value)
         redis("SET", f"sess:expired-{user}", value, "PX", 1_000)
     wait_until("the key has expired", lambda: not redis("EXISTS", "sess:expired-ada"))
     api = Api(cluster, node, "redis")
     receipt = api.erase("ada")
     # A request that was in flight saves its session again.
-    redis("SET", "sess:ada", value)
+    redis("SET", keys["ada"], value)
     api.wait_for(receipt, "PURGED")
-    assert redis("GET", "sess:ada") is None
+    assert redis("GET", keys["ada"]) is None
     assert api.in_export("ada") == api.in_storage("ada") == set()
     assert api.in_export("bob") == api.in_storage("bob") == {"name-of-bob", "value-of-bob"}
     assert audit.read_text().count('"ErasePrincipal"') == 2

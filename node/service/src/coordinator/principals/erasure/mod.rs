@@ -3,7 +3,9 @@
 
 mod import;
 mod receipt;
+mod redaction;
 mod rounds;
+mod scan;
 mod sweep;
 mod token;
 mod tracker;
@@ -93,8 +95,10 @@ impl RequestCoordinator {
                 self.end_logged_out_sessions(name, &entries, ERASURE_REASON, started_ms, deadline).await;
             // The console's history should not have to wait for the sweep, which repeats whatever fails here.
             for key in list.record_keys(started_ms) {
-                let _ =
-                    self.redact(key, &Redaction { until_ms: id.written_ms, ..Redaction::default() }).await;
+                let _ = self
+                    .engine
+                    .redact(key, &Redaction { until_ms: id.written_ms, ..Redaction::default() })
+                    .await;
             }
         }
         self.wait_for_local_region(&committed, deadline).await;
@@ -129,12 +133,6 @@ impl RequestCoordinator {
     ) -> Result<Vec<Key>, Failure> {
         let lists = self.load_global_records(read_list_keys(logouts)).await?;
         Ok(lists.iter().flat_map(read_listed_entries).map(|entry| entry.key).collect())
-    }
-
-    async fn redact(&self, key: Key, redaction: &Redaction) -> Result<(), Failure> {
-        self.engine.redact(key, redaction).await?;
-        self.principals_and_policies.evict_from_caches(key);
-        Ok(())
     }
 
     /// Returns how far the clocks of two nodes can differ.

@@ -67,11 +67,16 @@ impl RequestCoordinator {
     }
 
     async fn sweep_provisionally(&self, known: Watermark) -> Result<Watermark, Failure> {
+        let started_at = self.env.clock.monotonic();
         sleep(PROVISIONAL_SWEEP_DELAY).await;
-        let _exclusive = self.erasures.sweep_lock.lock().await;
-        if !self.load_own_progress().await?.erased.covers_all(&known) {
-            self.sweep_erased_data(SweepKind::Provisional, self.engine.trusted_wall_ms()?).await?;
+        let erased = self.load_own_progress().await?.erased;
+        let noticed = self.finished_by_all_nodes(|progress| &progress.noticed).await?;
+        let is_final_sweep_near = noticed.covers_all(&known) && self.has_writes_of_all_nodes(started_at);
+        if is_final_sweep_near || erased.covers_all(&known) {
+            return Ok(erased);
         }
+        let _exclusive = self.erasures.sweep_lock.lock().await;
+        self.sweep_erased_data(SweepKind::Provisional, self.engine.trusted_wall_ms()?).await?;
         Ok(known)
     }
 
@@ -126,25 +131,30 @@ impl RequestCoordinator {
         Ok(Watermark::intersection(&all.iter().map(|(_, progress)| step(progress))))
     }
 
-    /// Waits until this node has every write that the replicas of its partitions have now, and has handed over all
-    /// other partitions. Returns the version of that layout.
+    /// Returns the version of the layout in which this node has caught up.
     async fn wait_for_writes_of_all_nodes(&self) -> u64 {
-        let started_at = Some(self.env.clock.monotonic());
+        let started_at = self.env.clock.monotonic();
+        loop {
+            let layout_version = self.router.membership().layout.version;
+            if self.has_writes_of_all_nodes(started_at) {
+                return layout_version;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns whether this node has every write that the replicas of its partitions had at the monotonic time `as_of`,
+    /// and has handed over all other partitions.
+    fn has_writes_of_all_nodes(&self, as_of: Duration) -> bool {
         let is_settled = |partition| {
             if self.router.serves_partition(partition) {
-                self.replica_client.fresh_as_of(partition).values().all(|at| *at >= started_at)
+                self.replica_client.fresh_as_of(partition).values().all(|at| *at >= Some(as_of))
             } else {
                 !self.engine.has_partition_data(partition)
             }
         };
-        loop {
-            let membership = self.router.membership();
-            let mut partitions = (0..=self.policy_and_principal_partition().0).rev().map(Partition);
-            if membership.layout.next.is_none() && partitions.all(is_settled) {
-                return membership.layout.version;
-            }
-            sleep(POLL_INTERVAL).await;
-        }
+        let mut partitions = (0..=self.policy_and_principal_partition().0).rev().map(Partition);
+        self.router.membership().layout.next.is_none() && partitions.all(is_settled)
     }
 }
 

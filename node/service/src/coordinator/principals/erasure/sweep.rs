@@ -1,27 +1,24 @@
 //! Removes the data of all pending erasures in one pass over this node's records. A scan is needed because no list
 //! leads to end markers or to unlisted sessions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sojourn_base::status::{Failure, Reason};
+use sojourn_base::status::Failure;
 use sojourn_model::command::Command;
 use sojourn_model::directory::Principal;
-use sojourn_model::directory::erasure::redaction::{Redaction, read_listed_entries, read_names};
-use sojourn_model::directory::erasure::{ERASURE_REASON, Erasure, hash_principal, read_list_keys};
-use sojourn_model::directory::period::{logout_check_time_ms, logout_record_key};
+use sojourn_model::directory::erasure::{ERASURE_REASON, Erasure, hash_principal};
+use sojourn_model::directory::period::logout_check_time_ms;
 use sojourn_model::session::{Key, Partition, Session, SessionView};
 
+use super::redaction::RedactionTargets;
+use super::scan::RecordScan;
 use super::tracker::tracked_erasures;
-use crate::coordinator::principals::list::{EntryState, LOGIN_IN_FLIGHT_MS};
 use crate::coordinator::{RequestCoordinator, ResolvedWriteOptions};
 
-/// The pauses after each page and each write, which limit their rates.
-const PAGE_PAUSE: Duration = Duration::from_millis(10);
-const WRITE_PAUSE: Duration = Duration::from_millis(1);
-const RECORDS_PER_PAGE: usize = 256;
-const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause after each write, which limits their rate.
+pub(super) const WRITE_PAUSE: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SweepKind {
@@ -32,35 +29,6 @@ pub(super) enum SweepKind {
 
 /// The keys of the logout records with pending erasures, by the hash of their principal.
 type PendingErasures = BTreeMap<[u8; 32], Vec<Key>>;
-
-/// Reads a partition's records at a limited rate.
-pub(super) struct RecordScan<'a> {
-    coordinator: &'a RequestCoordinator,
-    partition: Partition,
-    page: std::vec::IntoIter<(Key, Bytes)>,
-    after: Option<Key>,
-    has_more_pages: bool,
-}
-
-impl<'a> RecordScan<'a> {
-    pub(super) fn new(coordinator: &'a RequestCoordinator, partition: Partition) -> Self {
-        Self { coordinator, partition, page: Vec::new().into_iter(), after: None, has_more_pages: true }
-    }
-
-    pub(super) async fn next(&mut self) -> Result<Option<(Key, Bytes)>, Failure> {
-        if self.page.as_slice().is_empty() && self.has_more_pages {
-            let engine = &self.coordinator.engine;
-            let page = engine.scan(self.partition, self.after, RECORDS_PER_PAGE).await?;
-            if !page.is_empty() {
-                tokio::time::sleep(PAGE_PAUSE * page.len() as u32 / RECORDS_PER_PAGE as u32).await;
-            }
-            self.has_more_pages = page.len() == RECORDS_PER_PAGE;
-            self.after = page.last().map(|(key, _)| *key);
-            self.page = page.into_iter();
-        }
-        Ok(self.page.next())
-    }
-}
 
 impl RequestCoordinator {
     /// Sweeps once. Names and list entries from after `now_ms` stay, because their writers knew of the erasures.
@@ -83,38 +51,34 @@ impl RequestCoordinator {
             self.read_principal_hashes(state)
                 .is_ok_and(|hashes| hashes.iter().any(|it| pending.contains_key(it)))
         });
-        let logout_keys: Vec<_> = unredacted.iter().filter_map(|hash| pending.get(hash)).flatten().collect();
-        for key in logout_keys {
-            outcome = outcome.and(self.redact_lists(*key, kind, until_ms).await);
-        }
-        outcome.and(self.redact_names(&unredacted, until_ms).await)?;
+        outcome.and(self.redact_global_records(&unredacted, kind, until_ms).await)?;
         sojourn_base::info!(principals = pending.len(), ?kind, "swept the data of erased principals");
         Ok(())
     }
 
     /// Also returns the principals whose records the cluster has not finished redacting. A node that joins
     /// later must not repeat that on the history of a user who has returned.
-    async fn find_pending_erasures(&self) -> Result<(PendingErasures, BTreeSet<[u8; 32]>), Failure> {
+    async fn find_pending_erasures(&self) -> Result<(PendingErasures, RedactionTargets), Failure> {
         let own = self.load_own_progress().await?;
         let all = self.load_all_progress().await?;
         let scheduled: Vec<_> = all.iter().map(|(_, progress)| progress.scheduled_purges()).collect();
         let mut pending = PendingErasures::new();
-        let mut unredacted = BTreeSet::new();
+        let mut unredacted = RedactionTargets::default();
         let mut scan = RecordScan::new(self, self.policy_and_principal_partition());
         while let Some((key, record)) = scan.next().await? {
             let record = Session::decode(&record, &self.decode_limits)?;
-            let Some(Erasure { principal_hash, .. }) = Erasure::from_record(&record) else { continue };
+            let Some(erasure) = Erasure::from_record(&record) else { continue };
             if tracked_erasures(&record).any(|id| !own.erased.covers(id)) {
-                pending.entry(principal_hash).or_default().push(key);
+                pending.entry(erasure.principal_hash).or_default().push(key);
                 if tracked_erasures(&record).any(|id| !scheduled.iter().any(|it| it.covers(id))) {
-                    unredacted.insert(principal_hash);
+                    unredacted.add(erasure, &record);
                 }
             }
         }
         Ok((pending, unredacted))
     }
 
-    fn read_principal_hashes(&self, record: &Bytes) -> Result<Vec<[u8; 32]>, Failure> {
+    pub(super) fn read_principal_hashes(&self, record: &Bytes) -> Result<Vec<[u8; 32]>, Failure> {
         let view = SessionView::open(record, &self.decode_limits)?;
         let logins = view.logins()?;
         let logins = logins.writes().iter().filter_map(|write| write.value.as_ref());
@@ -177,59 +141,5 @@ impl RequestCoordinator {
     ) -> Result<Option<Bytes>, Failure> {
         let Some(record) = self.engine.read(key).await? else { return Ok(None) };
         Ok(self.is_erased_session(key, &record.state, pending).await?.then_some(record.state))
-    }
-
-    /// An entry does not show whether its login knew of the erasure, so it stays only if its session has survived.
-    async fn redact_lists(&self, logout_key: Key, kind: SweepKind, until_ms: u64) -> Result<(), Failure> {
-        let Some(logouts) = self.load_global_record(logout_key).await? else { return Ok(()) };
-        let Some(erasure) = Erasure::from_record(&logouts) else { return Ok(()) };
-        let mut outcome = Ok(());
-        for key in read_list_keys(&logouts) {
-            self.principals_and_policies.evict_from_caches(logout_record_key(key));
-            let Some(list) = self.load_global_record(key).await? else { continue };
-            let restored: BTreeSet<Key> = Principal::restored_sessions(&list).collect();
-            let mut redaction = Redaction { until_ms, ..Redaction::default() };
-            for entry in read_listed_entries(&list).filter(|entry| entry.login_ms <= until_ms) {
-                let is_recent = self.engine.trusted_wall_ms()? <= entry.login_ms + LOGIN_IN_FLIGHT_MS;
-                let state = self.check_entry(None, &entry, FETCH_TIMEOUT).await?;
-                let users = state.record().map(|record| self.read_principal_hashes(record)).transpose()?;
-                let is_erased = if state.is_gone() || entry.login_ms + self.clock_spread_ms() < erasure.at_ms
-                {
-                    true
-                } else if users.is_some_and(|users| users.contains(&erasure.principal_hash)) {
-                    false
-                } else if restored.contains(&entry.key) || kind == SweepKind::Provisional {
-                    // The session may still be on its way.
-                    false
-                } else if is_recent || matches!(state, EntryState::Unavailable) {
-                    outcome = Err(Failure::new(Reason::NotYet, "a login may be in flight"));
-                    false
-                } else {
-                    true
-                };
-                if is_erased {
-                    redaction.listed_entries.insert(entry);
-                }
-            }
-            self.redact(key, &redaction).await?;
-        }
-        tokio::time::sleep(WRITE_PAUSE).await;
-        outcome
-    }
-
-    async fn redact_names(&self, principals: &BTreeSet<[u8; 32]>, until_ms: u64) -> Result<(), Failure> {
-        let mut scan = RecordScan::new(self, self.policy_and_principal_partition());
-        let mut outcome = Ok(());
-        while let Some((key, record)) = scan.next().await? {
-            let record = Session::decode(&record, &self.decode_limits)?;
-            if read_names(&record)
-                .any(|name| principals.contains(&hash_principal(&record.birth.namespace, name)))
-            {
-                outcome =
-                    outcome.and(self.redact(key, &Redaction { until_ms, ..Redaction::default() }).await);
-                tokio::time::sleep(WRITE_PAUSE).await;
-            }
-        }
-        outcome
     }
 }

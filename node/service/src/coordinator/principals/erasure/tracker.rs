@@ -9,7 +9,7 @@ use sojourn_model::directory::erasure::progress::{ErasureId, NodeProgress, Water
 use sojourn_model::session::{Key, ReplicaId, Session, SessionLimits};
 use tokio::sync::{Mutex, watch};
 
-use super::sweep::RecordScan;
+use super::scan::RecordScan;
 use crate::coordinator::{Deadline, RequestCoordinator, ResolvedWriteOptions};
 use crate::service::INTERNAL_NAMESPACE;
 

@@ -1,0 +1,93 @@
+//! The part of a sweep that drops names and list entries from the global partition.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use sojourn_base::status::{Failure, Reason};
+use sojourn_model::directory::erasure::redaction::{Redaction, read_listed_entries, read_names};
+use sojourn_model::directory::erasure::{Erasure, hash_principal, read_list_keys};
+use sojourn_model::directory::period::logout_record_key;
+use sojourn_model::directory::{Principal, SessionListEntry};
+use sojourn_model::session::{Key, Session};
+
+use super::scan::RecordScan;
+use super::sweep::{SweepKind, WRITE_PAUSE};
+use crate::coordinator::RequestCoordinator;
+use crate::coordinator::principals::list::{EntryState, LOGIN_IN_FLIGHT_MS};
+
+const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct RedactionTargets {
+    principal_hashes: BTreeSet<[u8; 32]>,
+    erasures_by_list: BTreeMap<Key, Erasure>,
+}
+
+impl RedactionTargets {
+    pub(super) fn add(&mut self, erasure: Erasure, logouts: &Session) {
+        self.principal_hashes.insert(erasure.principal_hash);
+        self.erasures_by_list.extend(read_list_keys(logouts).into_iter().map(|key| (key, erasure)));
+    }
+}
+
+impl RequestCoordinator {
+    pub(super) async fn redact_global_records(
+        &self,
+        targets: &RedactionTargets,
+        kind: SweepKind,
+        until_ms: u64,
+    ) -> Result<(), Failure> {
+        let mut scan = RecordScan::new(self, self.policy_and_principal_partition());
+        let mut outcome = Ok(());
+        while let Some((key, record)) = scan.next().await? {
+            let record = Session::decode(&record, &self.decode_limits)?;
+            let is_erased =
+                |name| targets.principal_hashes.contains(&hash_principal(&record.birth.namespace, name));
+            let mut redaction = Redaction { until_ms, ..Redaction::default() };
+            if let Some(erasure) = targets.erasures_by_list.get(&key) {
+                let restored: BTreeSet<Key> = Principal::restored_sessions(&record).collect();
+                for entry in read_listed_entries(&record).filter(|entry| entry.login_ms <= until_ms) {
+                    let may_arrive_later = kind == SweepKind::Provisional || restored.contains(&entry.key);
+                    match self.is_erased_entry(&entry, erasure, may_arrive_later).await {
+                        Ok(is_erased) => redaction.listed_entries.extend(is_erased.then_some(entry)),
+                        Err(failure) => outcome = Err(failure),
+                    }
+                }
+            } else if !read_names(&record).any(is_erased) {
+                continue;
+            }
+            if redaction.applies_to(&record) {
+                outcome = outcome.and(self.engine.redact(key, &redaction).await.map_err(Failure::from));
+                tokio::time::sleep(WRITE_PAUSE).await;
+            }
+        }
+        // The caches keep a record's previous state until its next read.
+        for list in targets.erasures_by_list.keys() {
+            self.principals_and_policies.evict_from_caches(*list);
+            self.principals_and_policies.evict_from_caches(logout_record_key(*list));
+        }
+        outcome
+    }
+
+    /// An entry does not show whether its login knew of the erasure, so it stays only if its session has survived.
+    async fn is_erased_entry(
+        &self,
+        entry: &SessionListEntry,
+        erasure: &Erasure,
+        may_arrive_later: bool,
+    ) -> Result<bool, Failure> {
+        let is_recent = self.engine.trusted_wall_ms()? <= entry.login_ms + LOGIN_IN_FLIGHT_MS;
+        let state = self.check_entry(None, entry, FETCH_TIMEOUT).await?;
+        if state.is_gone() || entry.login_ms + self.clock_spread_ms() < erasure.at_ms {
+            return Ok(true);
+        }
+        let users = state.record().map(|record| self.read_principal_hashes(record)).transpose()?;
+        if may_arrive_later || users.is_some_and(|users| users.contains(&erasure.principal_hash)) {
+            return Ok(false);
+        }
+        if is_recent || matches!(state, EntryState::Unavailable) {
+            return Err(Failure::new(Reason::NotYet, "a login may be in flight"));
+        }
+        Ok(true)
+    }
+}
