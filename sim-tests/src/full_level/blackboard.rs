@@ -135,6 +135,7 @@ pub(super) struct RunProgress {
     pub(super) session_receipt: Option<(Secret, CausalToken)>,
     /// The receipt token of the latest global logout.
     pub(super) logout_receipt: Option<CausalToken>,
+    pub(super) erasure_receipt: Option<String>,
     pub(super) connected_client_count: usize,
     pub(super) finished_client_count: usize,
     /// The number of regions whose change feed client has connected.

@@ -9,10 +9,11 @@ use crate::session_content::{END_SESSION_REASON, REVOKE_REASON};
 type HasCause = fn(&Oracle, SessionId) -> bool;
 
 /// Each documented `revoke_reason`, with the check for its cause.
-const CAUSES: [(&str, HasCause); 9] = [
+const CAUSES: [(&str, HasCause); 10] = [
     (REVOKE_REASON, Oracle::may_be_revoked),
     (END_SESSION_REASON, Oracle::may_be_ended_from_list),
     ("everywhere", Oracle::may_be_logged_out_globally),
+    ("erased", Oracle::may_be_logged_out_globally),
     ("namespace", Oracle::may_be_ended_by_namespace_logout),
     ("oidc_logout", Oracle::may_be_ended_by_oidc_logout),
     ("replaced_id", Oracle::may_have_reused_refresh_token),

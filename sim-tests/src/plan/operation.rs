@@ -107,7 +107,7 @@ pub enum Action {
         principal: u8,
     },
     /// Ends all sessions of the user (principal) named `p{principal}`. The operation's `session` field is
-    /// ignored.
+    /// ignored. In a random full-stack plan, a synced one is sent as an erasure.
     LogOutEverywhere {
         /// Selects the user to log out. For example, 0 selects `p0`.
         principal: u8,
@@ -184,6 +184,8 @@ pub enum Query {
     SessionReceipt,
     /// Asks for the receipt of the latest global logout.
     LogoutReceipt,
+    /// Asks for the receipt of the latest erasure.
+    ErasureReceipt,
     /// Reads the namespace's policy.
     GetPolicy,
     /// Lists all policies.

@@ -48,6 +48,8 @@ fn rpcs_of(action: Action) -> &'static [&'static str] {
         Action::LogOutNamespace => &["directory.EndNamespace"],
         Action::SetPolicy(_) => &["directory.SetPolicy"],
         Action::Query(Query::LogoutReceipt) => &["directory.Receipt"],
+        // This query succeeds only after an erasure has.
+        Action::Query(Query::ErasureReceipt) => &["directory.ErasePrincipal", "directory.GetErasureReceipt"],
         Action::Query(Query::GetPolicy) => &["directory.GetPolicy"],
         Action::Query(Query::ListPolicies) => &["directory.ListPolicies"],
         Action::Mint => &["token.Mint"],

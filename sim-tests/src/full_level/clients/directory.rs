@@ -5,7 +5,7 @@ use sojourn_proto::directory::v1::{Policy, SessionSummary};
 
 use super::super::content::NAMESPACE;
 use super::request::{PlannedRequest, RequestSuccess, apply_write_options, idempotency_key_for};
-use crate::plan::{PlannedPolicy, Query};
+use crate::plan::{Durability, PlannedPolicy, Query};
 use crate::session_content::{END_SESSION_REASON, principal_name};
 
 impl PlannedRequest<'_> {
@@ -24,6 +24,21 @@ impl PlannedRequest<'_> {
         let logout = apply_write_options(call, self).await?;
         self.context.shared_state.progress.lock().logout_receipt = Some(logout.receipt.token);
         Ok(RequestSuccess { replica_id: Some(logout.replica_id), ..RequestSuccess::default() })
+    }
+
+    /// An erasure must end the same sessions as a synced global logout, so the oracle treats them alike.
+    pub(super) fn is_erasure(&self) -> bool {
+        self.operation.durability == Durability::Synced && self.context.plan.scenario.is_none()
+    }
+
+    pub(super) async fn send_erasure(&self, principal: u8) -> Result<RequestSuccess, Error> {
+        let call = self
+            .client
+            .erase_principal(NAMESPACE, &principal_name(principal))
+            .idempotency_key(idempotency_key_for(self.operation_index));
+        let response = apply_write_options(call, self).await?;
+        self.context.shared_state.progress.lock().erasure_receipt = response.receipt.map(|it| it.token);
+        Ok(RequestSuccess { replica_id: Some(response.replica_id), ..RequestSuccess::default() })
     }
 
     pub(super) async fn send_namespace_logout(&self) -> Result<RequestSuccess, Error> {
@@ -76,6 +91,10 @@ impl PlannedRequest<'_> {
             Query::LogoutReceipt => {
                 let token = progress.lock().logout_receipt.clone().ok_or(Error::NotFound)?;
                 self.client.principal_receipt(&token).await.map(drop)
+            }
+            Query::ErasureReceipt => {
+                let token = progress.lock().erasure_receipt.clone().ok_or(Error::NotFound)?;
+                self.client.erasure_receipt(NAMESPACE, &token).await.map(drop)
             }
             Query::GetPolicy => self.client.policy(NAMESPACE).await.map(drop),
             Query::ListPolicies => self.client.list_policies(0, &[]).await.map(drop),

@@ -49,6 +49,9 @@ impl PlannedRequest<'_> {
     pub(super) async fn send(&self) -> Result<RequestSuccess, Error> {
         match (self.operation.action, self.session_id) {
             (action, _) if action.is_create() => self.create_session().await,
+            (Action::LogOutEverywhere { principal }, _) if self.is_erasure() => {
+                self.send_erasure(principal).await
+            }
             (Action::LogOutEverywhere { principal }, _) => self.send_global_logout(principal, None).await,
             (Action::LogOutOthers { principal }, kept) => self.send_global_logout(principal, kept).await,
             (Action::LogOutNamespace, _) => self.send_namespace_logout().await,
@@ -287,6 +290,7 @@ writes!(
     EndAllSessionsCall,
     EndNamespaceCall,
     EndSessionCall,
+    ErasePrincipalCall,
     SetPolicyCall
 );
 

@@ -67,8 +67,11 @@ impl ExpectedUser {
     }
 
     pub(super) fn pick_read(&self, rng: &mut PlanRng) -> Action {
-        use Query::{GetKeys, GetPolicy, ListPolicies, LogoutReceipt, SessionReceipt};
-        let query = rng.pick_or(&[GetKeys, GetPolicy, ListPolicies, LogoutReceipt, SessionReceipt], GetKeys);
+        use Query::{ErasureReceipt, GetKeys, GetPolicy, ListPolicies, LogoutReceipt, SessionReceipt};
+        let query = rng.pick_or(
+            &[GetKeys, GetPolicy, ListPolicies, LogoutReceipt, SessionReceipt, ErasureReceipt],
+            GetKeys,
+        );
         let at_full_level = |weight| self.weight_at(SimulationDetailLevel::FullStack, weight);
         let actions = [
             (Action::Read, 10),
