@@ -88,6 +88,15 @@ def test_listing_and_global_logout_are_one_request_each(proxy):
     assert asyncio.run(engine.alist_sessions(User(pk=1))) == []
 
 
+@pytest.mark.parametrize("erase", [engine.erase_user, async_to_sync(engine.aerase_user)], ids=["sync", "async"])
+def test_erasure_needs_the_users_primary_key(erase):
+    keys = [saved(**{USER: user}) for user in ("1", "1", "2")]
+    assert erase(User(pk=1)).sessions_ended == 2
+    assert [SessionStore().exists(key) for key in keys] == [False, False, True]
+    with pytest.raises(sojourn.InvalidRequestError):
+        erase(User())
+
+
 def test_expiry_follows_the_cookie_age():
     key = saved()
     stored = get_client().get(key)

@@ -26,6 +26,7 @@ LOGOUTS = {
     "end_session": lambda node, browser, user: node.end_session(user, node.list_sessions(user)[0].ref),
     "oidc": lambda node, browser, user: log_out_at_provider(user),
     "namespace": lambda node, browser, user: node.end_namespace(),
+    "erasure": lambda node, browser, user: node.erase_principal(user),
     "eviction": lambda node, browser, user: node.create(login=user),
 }
 

@@ -17,7 +17,7 @@ from django_site import User
 from support import DEADLINE_S, partition
 
 import sojourn
-from sojourn.django import SessionStore, end_all_sessions, get_client, list_sessions
+from sojourn.django import SessionStore, end_all_sessions, erase_user, get_client, list_sessions
 
 USER = "_auth_user_id"
 FIELDS = {USER: "1", "cart": ["apple"]}
@@ -145,6 +145,11 @@ def test_a_global_logout_covers_sessions_that_are_not_adopted(previous, key, clo
         end_all_sessions(User(pk=1), keep=SessionStore(kept))
     assert SessionStore(key).load() == {}
     assert SessionStore(kept).load() == FIELDS
+
+
+def test_an_erased_user_is_not_adopted(key):
+    erase_user(User(pk=1))
+    assert SessionStore(key).load() == {}
 
 
 def test_requests_that_span_the_switch_lose_no_write_or_logout(key):

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 
 import pytest
-from support import EU, PATIENT, US
+from support import EU, PATIENT, US, eventually
 
 import sojourn
 from sojourn import Login, Policy, RawValue
@@ -105,6 +105,21 @@ def test_a_global_logout_counts_the_ended_sessions(eu):
     receipts = [eu.end_all_sessions("ada", keep=kept.id) for _ in range(2)]
     assert [receipt.sessions_ended for receipt in receipts] == [2, 0]
     assert eu.logout_receipt(receipts[0].token).sessions_ended is None
+
+
+def test_erasure_has_a_receipt_in_every_region(eu, us):
+    erased, other = (eu.create(login=user, consistency="all") for user in ("ada", "bob"))
+    first = eu.erase_principal("ada")
+    assert first.sessions_ended == 1
+    assert first.erased_at >= erased.created_at
+    eventually(lambda: us.erasure_receipt(first.token).stage == "erased")
+    regions = us.erasure_receipt(first.token).regions
+    assert regions == {name: sojourn.RegionErasure("erased", 1, (f"{name}-1",)) for name in ("eu", "us")}
+    revoked, kept = us.batch_get([erased.id, other.id])
+    assert revoked.metadata["revoke_reason"] == "erased"
+    assert kept.login.principal == "bob"
+    with pytest.raises(sojourn.InvalidRequestError):
+        eu.erasure_receipt("garbage")
 
 
 def test_ending_a_namespace(eu):

@@ -12,6 +12,7 @@ NON_IDEMPOTENT_WRITES = {
     "counter": lambda client, session: client.update(session.id, increment={"n": 1}),
     "compare-and-set": lambda client, session: client.update(session.id, {"a": 1}, expect_absent=["a"]),
     "global logout": lambda client, _: client.end_all_sessions("ada"),
+    "erasure": lambda client, _: client.erase_principal("ada"),
     "adopted ID": lambda client, _: client.create(adopted_id=uuid.uuid4().hex),
 }
 

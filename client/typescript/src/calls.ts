@@ -5,6 +5,7 @@ import type { Call } from "./rpc.js";
 
 export const SESSIONS = "/sojourn.session.v1.SessionService";
 export const DIRECTORY = "/sojourn.directory.v1.DirectoryService";
+export const ERASURES = "/sojourn.directory.v1.ErasureService";
 export const TOKENS = "/sojourn.token.v1.TokenService";
 
 export function createCall(given: options.CreateOptions): Call {

@@ -1,6 +1,7 @@
 import {
   createCall,
   DIRECTORY,
+  ERASURES,
   logoutWrite,
   plainRead,
   receiptRead,
@@ -177,6 +178,24 @@ export class Sojourn {
     given: options.RequestOptions & options.WaitOptions = {},
   ): Promise<results.Receipt> {
     return decode.receipt(await this.#rpc.global(receiptRead(DIRECTORY, {}, token, given)));
+  }
+
+  /** Logs a user out globally, and starts to remove their name, devices and session content from every node. */
+  async erasePrincipal(principal: string, given: options.WriteOptions = {}): Promise<results.ErasureResult> {
+    const write = encode.write(given);
+    const response = await this.#rpc.inNamespace<wire.ErasePrincipalResponse>({
+      path: `${ERASURES}/ErasePrincipal`,
+      effect: "non-idempotent",
+      message: () => ({ principal, options: write.options }),
+      ...write.delivery,
+    });
+    return { ...decode.erasureReceipt(response), sessionsEnded: response.sessionsEnded };
+  }
+
+  /** Reports how far an `erasePrincipal` has progressed in each region. It does not wait. */
+  async erasureReceipt(token: string, given: options.RequestOptions = {}): Promise<results.ErasureReceipt> {
+    const call = plainRead(`${ERASURES}/GetErasureReceipt`, { token }, given);
+    return decode.erasureReceipt(await this.#rpc.inNamespace(call));
   }
 
   /** Returns the namespace's policy. */

@@ -49,6 +49,15 @@ export function receipt({ receipt: { regions, token: receiptToken } }: wire.Rece
   return { complete: regions.every((region) => region.applied), regions, token: token(receiptToken) };
 }
 
+export function erasureReceipt({ receipt: progress }: wire.ErasureReceiptResponse): results.ErasureReceipt {
+  return {
+    stage: erasureStage(progress.stage),
+    regions: progress.regions.map((region) => ({ ...region, stage: erasureStage(region.stage) })),
+    erasedAtMs: Number(progress.erasedAtMs),
+    token: progress.token,
+  };
+}
+
 export function summary(listed: wire.SessionSummary): results.SessionSummary {
   return {
     ref: token(listed.sessionRef),
@@ -82,6 +91,10 @@ export function accessToken(response: wire.MintResponse): results.AccessToken {
 function setting(encoded: string | boolean): string | number | boolean {
   if (typeof encoded !== "string") return encoded;
   return /^\d+$/.test(encoded) ? Number(encoded) : encoded.toLowerCase().split("_").slice(1).join("-");
+}
+
+function erasureStage(name: string): results.ErasureStage {
+  return name.replace("ERASURE_STAGE_", "").toLowerCase().replaceAll("_", "-") as results.ErasureStage;
 }
 
 function value(encoded: wire.Value): unknown {

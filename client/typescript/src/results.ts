@@ -67,6 +67,31 @@ export interface EndAllSessionsResult extends Receipt {
   sessionsEnded?: number;
 }
 
+/**
+ * Each stage includes the previous ones.
+ * - `pending`: a node is not known to have received the erasure.
+ * - `logged-out`: the user's sessions are rejected.
+ * - `erased`: the data is gone from the records, and so from new exports.
+ * - `purged`: it is also gone from the replication logs and data files.
+ */
+export type ErasureStage = "pending" | "logged-out" | "erased" | "purged";
+
+/** Shows how far an erasure has progressed. It does not name the user. */
+export interface ErasureReceipt {
+  /** The lowest stage of all regions. */
+  stage: ErasureStage;
+  /** `waitingFor` names the nodes that have not reached the region's next stage. */
+  regions: { region: string; stage: ErasureStage; nodes: number; waitingFor: string[] }[];
+  erasedAtMs: number;
+  /** Pass it to `erasureReceipt`, in any region, to check again. */
+  token: string;
+}
+
+export interface ErasureResult extends ErasureReceipt {
+  /** How many of the sessions known to the responding node have ended. */
+  sessionsEnded: number;
+}
+
 export interface RevokeResult extends CausalResult {
   revokedAtMs: number;
   reason: string;

@@ -72,6 +72,19 @@ export interface EndAllSessionsResponse extends ReceiptResponse {
   sessionsEnded?: number;
 }
 
+export interface ErasureReceiptResponse {
+  receipt: {
+    token: string;
+    erasedAtMs: Int64;
+    stage: string;
+    regions: { region: string; stage: string; nodes: number; waitingFor: string[] }[];
+  };
+}
+
+export interface ErasePrincipalResponse extends ErasureReceiptResponse {
+  sessionsEnded: number;
+}
+
 export interface RevokeResponse extends CausalResponse, ReceiptResponse {
   revokedAtMs: Int64;
   reason: string;

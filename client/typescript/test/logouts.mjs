@@ -24,5 +24,6 @@ export const LOGOUTS = Object.entries({
   endSession: async (user) => shop.eu.endSession(user, (await shop.eu.listSessions(user))[0].ref),
   "OIDC logout": logOutAtProvider,
   "namespace logout": () => shop.eu.endNamespace(),
+  erasure: (user) => shop.eu.erasePrincipal(user),
   eviction: (user) => shop.eu.login(user),
 });

@@ -35,8 +35,9 @@ test("other non-idempotent writes are sent only once", async (t) => {
   const { id } = await eu.create();
   await fails(client.update(id, { set: { step: 1 }, expect: { step: undefined } }), OutcomeUnknownError);
   await fails(client.endAllSessions(uniqueName()), OutcomeUnknownError);
+  await fails(client.erasePrincipal(uniqueName()), OutcomeUnknownError);
   await fails(client.login(uniqueName()), OutcomeUnknownError);
-  assert.equal(proxy.requests.length, 3);
+  assert.equal(proxy.requests.length, 4);
 });
 
 test("all attempts share one deadline, and their number is limited", async (t) => {

@@ -47,6 +47,8 @@ class AsyncClient(ClientCore):
     end_all_sessions = _awaitable(_directory.end_all_sessions)
     end_namespace = _awaitable(_directory.end_namespace)
     logout_receipt = _awaitable(_directory.logout_receipt)
+    erase_principal = _awaitable(_directory.erase_principal)
+    erasure_receipt = _awaitable(_directory.erasure_receipt)
     get_policy = _awaitable(_directory.get_policy)
     set_policy = _awaitable(_directory.set_policy)
     list_policies = _awaitable(_directory.list_policies)

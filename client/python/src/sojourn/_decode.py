@@ -10,7 +10,17 @@ from typing import Any, TypeVar
 
 from . import errors
 from ._encode import Message
-from .models import Login, Policy, RawValue, Receipt, RegionReceipt, Session, SessionSummary
+from .models import (
+    ErasureReceipt,
+    Login,
+    Policy,
+    RawValue,
+    Receipt,
+    RegionErasure,
+    RegionReceipt,
+    Session,
+    SessionSummary,
+)
 
 T = TypeVar("T")
 
@@ -150,6 +160,25 @@ def receipt(message: Message) -> Receipt:
         for region in message["receipt"]["regions"]
     }
     return Receipt(regions, opaque(message["receipt"]["token"]), message.get("sessionsEnded"))
+
+
+def _erasure_stage(name: str) -> Any:
+    return name.removeprefix("ERASURE_STAGE_").lower()
+
+
+def erasure_receipt(message: Message) -> ErasureReceipt:
+    progress = message["receipt"]
+    regions = {
+        region["region"]: RegionErasure(_erasure_stage(region["stage"]), region["nodes"], tuple(region["waitingFor"]))
+        for region in progress["regions"]
+    }
+    return ErasureReceipt(
+        stage=_erasure_stage(progress["stage"]),
+        regions=regions,
+        erased_at=timestamp(progress["erasedAtMs"]),
+        token=progress["token"],
+        sessions_ended=message.get("sessionsEnded"),
+    )
 
 
 def summary(message: Message) -> SessionSummary:

@@ -1,4 +1,4 @@
-"""Builds the requests of the directory service."""
+"""Builds the requests of the directory and erasure services."""
 
 from __future__ import annotations
 
@@ -8,12 +8,13 @@ from . import _decode as decode
 from . import _encode as encode
 from ._call import Call, CallOptions, Scope, WriteOptions, checked
 from ._encode import Message
-from .models import Policy, PolicyPage, Receipt, SessionSummary, Wait
+from .models import ErasureReceipt, Policy, PolicyPage, Receipt, SessionSummary, Wait
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 _SERVICE = "sojourn.directory.v1.DirectoryService"
+_ERASURE_SERVICE = "sojourn.directory.v1.ErasureService"
 
 
 def list_sessions(scope: Scope, principal: str, **options: Unpack[CallOptions]) -> Call[list[SessionSummary]]:
@@ -60,6 +61,18 @@ def logout_receipt(
     """Reports which regions have applied an `end_session`, `end_all_sessions` or `end_namespace`."""
     message = {"token": encode.opaque(token), "wait": encode.wait(wait)}
     return Call(f"{_SERVICE}/Receipt", message, decode.receipt, checked(options, CallOptions))
+
+
+def erase_principal(scope: Scope, principal: str, **options: Unpack[WriteOptions]) -> Call[ErasureReceipt]:
+    """Logs a principal out globally, and starts to remove their name, devices and session content from every node."""
+    method = f"{_ERASURE_SERVICE}/ErasePrincipal"
+    return scope.write(method, {"principal": principal}, decode.erasure_receipt, options, is_idempotent=False)
+
+
+def erasure_receipt(scope: Scope, token: str, **options: Unpack[CallOptions]) -> Call[ErasureReceipt]:
+    """Reports how far an `erase_principal` has progressed in each region. It does not wait."""
+    message = {"namespace": scope.namespace, "token": token}
+    return Call(f"{_ERASURE_SERVICE}/GetErasureReceipt", message, decode.erasure_receipt, checked(options, CallOptions))
 
 
 def get_policy(scope: Scope, **options: Unpack[CallOptions]) -> Call[Policy]:

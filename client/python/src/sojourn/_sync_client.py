@@ -44,6 +44,8 @@ class Client(ClientCore):
     end_all_sessions = _blocking(_directory.end_all_sessions)
     end_namespace = _blocking(_directory.end_namespace)
     logout_receipt = _blocking(_directory.logout_receipt)
+    erase_principal = _blocking(_directory.erase_principal)
+    erasure_receipt = _blocking(_directory.erasure_receipt)
     get_policy = _blocking(_directory.get_policy)
     set_policy = _blocking(_directory.set_policy)
     list_policies = _blocking(_directory.list_policies)

@@ -13,6 +13,8 @@ Consistency: TypeAlias = Literal["local_one", "local_quorum", "each_quorum", "al
 Durability: TypeAlias = Literal["buffered", "synced"]
 Wait: TypeAlias = Literal["all"] | list[str] | tuple[str, ...]
 """The regions that must apply a revocation before the node responds."""
+ErasureStage: TypeAlias = Literal["pending", "logged_out", "erased", "purged"]
+"""Each stage includes the previous ones. `erased` covers the records, and `purged` also the logs and data files."""
 
 
 @dataclass(frozen=True)
@@ -100,6 +102,30 @@ class Revocation:
     reason: str
     receipt: Receipt
     causal_token: str = field(repr=False)
+
+
+@dataclass(frozen=True)
+class RegionErasure:
+    """The progress of an erasure in one region."""
+
+    stage: ErasureStage
+    nodes: int
+    waiting_for: Sequence[str]
+    """The nodes that have not reached the next stage."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ErasureReceipt:
+    """How far an erasure has progressed. It does not name the principal."""
+
+    stage: ErasureStage
+    """The lowest stage of all regions."""
+    regions: Mapping[str, RegionErasure]
+    erased_at: datetime
+    token: str = field(repr=False)
+    """Pass it to `erasure_receipt`, in any region, to check again."""
+    sessions_ended: int | None = field(default=None, compare=False)
+    """How many known sessions `erase_principal` has ended. `None` from `erasure_receipt`."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -3,14 +3,16 @@
 from ._middleware import SessionMiddleware
 from ._settings import get_client
 from ._store import SessionStore
-from ._users import aend_all_sessions, alist_sessions, end_all_sessions, list_sessions
+from ._users import aend_all_sessions, aerase_user, alist_sessions, end_all_sessions, erase_user, list_sessions
 
 __all__ = [
     "SessionMiddleware",
     "SessionStore",
     "aend_all_sessions",
+    "aerase_user",
     "alist_sessions",
     "end_all_sessions",
+    "erase_user",
     "get_client",
     "list_sessions",
 ]

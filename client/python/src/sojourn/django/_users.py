@@ -1,4 +1,4 @@
-"""Lists and ends the sessions of a Django user."""
+"""Lists, ends and erases the sessions of a Django user."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from asgiref.sync import sync_to_async
 
 from ..errors import InvalidRequestError, SessionGoneError
-from ..models import Receipt, SessionSummary, Wait
+from ..models import ErasureReceipt, Receipt, SessionSummary, Wait
 from . import _keys
 from ._browser import Browser
 from ._records import Records
@@ -44,5 +44,11 @@ def end_all_sessions(user: Model, *, keep: SessionBase | None = None, wait: Wait
     return get_client().end_all_sessions(_principal(user), keep=kept_id, wait=wait)
 
 
+def erase_user(user: Model) -> ErasureReceipt:
+    """Erases a user's data from Sojourn. Call it before `user.delete()`, which clears the primary key."""
+    return get_client().erase_principal(_principal(user))
+
+
 alist_sessions = sync_to_async(list_sessions)
 aend_all_sessions = sync_to_async(end_all_sessions)
+aerase_user = sync_to_async(erase_user)
