@@ -14,12 +14,14 @@ from typing import Any, NamedTuple
 from network_hosts import ROOT, Cluster, Host, run, until
 
 PORT = 9090
+# The drill's own address in the monitoring network.
+DRILL_ADDRESS = "10.0.1.254"
 # Seconds between two scrapes.
 PACE_S = 1
 # A minute of the rules is a second here, and a day 40 s. Thresholds stay as they are.
 HURRIED = [
     (r"\b15s$", f"{PACE_S}s"),
-    (r"(for: |\[)(\d+)m", r"\g<1>\g<2>s"),
+    (r"(for: |offset |\[)(\d+)m", r"\g<1>\g<2>s"),
     (r"offset (1d|26h)", "offset 40s"),
 ]
 
@@ -49,7 +51,7 @@ class Prometheus:
     def __init__(self, cluster: Cluster) -> None:
         self.host = Host(cluster.folder, "watch", 1)
         run("ip", "link", "add", "watching", "type", "bridge")
-        run("ip", "addr", "add", "10.0.1.254/24", "dev", "watching")
+        run("ip", "addr", "add", f"{DRILL_ADDRESS}/24", "dev", "watching")
         run("ip", "link", "set", "watching", "up")
         names = []
         for host in [self.host, *cluster.hosts.values()]:
@@ -83,6 +85,10 @@ class Prometheus:
                 stderr=log,
             )
         until("Prometheus answers", self.answers)
+
+    def scrape_forwarders(self, *addresses: str) -> None:
+        """Replaces the targets of the job `sojourn-forward`."""
+        (self.host.files / "etc/sojourn/forwarders.yml").write_text(json.dumps([{"targets": addresses}]))
 
     def stop(self) -> None:
         """Ends it."""

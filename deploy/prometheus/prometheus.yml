@@ -19,3 +19,7 @@ scrape_configs:
     relabel_configs:
       # Shorten the instance label to the node name (eu-1), which alerts and dashboards display.
       - {source_labels: [__address__], regex: '([^.]+)\..*', target_label: instance}
+  - job_name: sojourn-forward
+    # An optional file with each forwarder's `--metrics-listen` address: [{targets: ["logouts.example:7082"]}]
+    file_sd_configs:
+      - files: [forwarders.yml]

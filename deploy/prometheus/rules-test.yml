@@ -136,3 +136,51 @@ tests:
       - expr: count by (provider) (ALERTS{alertname="SojournOidcLogoutsFail", alertstate="firing"})
         eval_time: 10m
         exp_samples: [{labels: '{provider="broken"}', value: 1}, {labels: '{provider="lost"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="sojourn-forward", instance="stopped"}', values: '0x5'}
+      - {series: 'up{job="sojourn-forward", instance="restarted"}', values: '1x3 0 0'}
+      - {series: 'sojourn_forward_destination_up{job="sojourn-forward", instance="rejected"}', values: '0x5'}
+      - {series: 'up{job="sojourn-forward", instance="crashing"}', values: '0 1 0 1 0 1'}
+      - {series: 'sojourn_forward_destination_up{job="sojourn-forward", instance="crashing"}', values: '_ 0 stale 0 stale 0'}
+      - {series: 'sojourn_forward_lag_seconds{job="sojourn-forward", instance="behind"}', values: '0+60x5'}
+      - {series: 'sojourn_forward_retention_remaining_seconds{job="sojourn-forward", instance="behind"}', values: '420-60x5'}
+      - {series: 'sojourn_forward_lag_seconds{job="sojourn-forward", instance="short-log"}', values: '1x5'}
+      - {series: 'sojourn_forward_retention_remaining_seconds{job="sojourn-forward", instance="short-log"}', values: '60x5'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="SojournForwarderFailing", alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{instance="behind"}', value: 1}
+          - {labels: '{instance="crashing"}', value: 1}
+          - {labels: '{instance="rejected"}', value: 1}
+          - {labels: '{instance="stopped"}', value: 1}
+      - expr: count by (instance) (ALERTS{alertname="SojournForwarderNearsLogEnd", alertstate="firing"})
+        eval_time: 3m
+        exp_samples: []
+      - expr: count by (instance) (ALERTS{alertname="SojournForwarderNearsLogEnd", alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{instance="behind"}', value: 1}
+      - expr: count by (instance) (ALERTS{alertname="SojournNodeDown", alertstate="firing"})
+        eval_time: 5m
+        exp_samples: []
+  - interval: 1m
+    input_series:
+      - {series: 'sojourn_forward_gaps_total{job="sojourn-forward", instance="running"}', values: '0x40 1x40'}
+      - {series: 'sojourn_forward_gaps_total{job="sojourn-forward", instance="new"}', values: '_x40 1x40'}
+      - {series: 'sojourn_forward_gaps_total{job="sojourn-forward", instance="same-count"}', values: '1x35 stale _x4 1x40'}
+      - {series: 'up{job="sojourn-forward", instance="same-count"}', values: '1x35 0x4 1x40'}
+      - {series: 'sojourn_forward_gaps_total{job="sojourn-forward", instance="long-ago"}', values: '1x80'}
+      - {series: 'sojourn_forward_gaps_total{job="sojourn-forward", instance="resumed"}', values: '1x35 stale _x4 0x40'}
+      - {series: 'up{job="sojourn-forward", instance="resumed"}', values: '1x35 0x4 1x40'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="SojournForwarderMissedEvents", alertstate="firing"})
+        eval_time: 45m
+        exp_samples:
+          - {labels: '{instance="new"}', value: 1}
+          - {labels: '{instance="running"}', value: 1}
+          - {labels: '{instance="same-count"}', value: 1}
+      - expr: count by (instance) (ALERTS{alertname="SojournForwarderMissedEvents", alertstate="firing"})
+        eval_time: 80m
+        exp_samples: []

@@ -1,4 +1,4 @@
-# Alerting rules for a Sojourn cluster. They expect the scrape job to be named `sojourn`.
+# Alerting rules for a Sojourn cluster. They expect the scrape jobs to be named `sojourn` and `sojourn-forward`.
 # docs/operate/alerts.md has a runbook for each alert. To link to your own runbooks instead, run:
 #   sed -i 's|docs/operate/alerts.md|https://wiki.example/sojourn/alerts|' rules.yml
 groups:
@@ -157,3 +157,34 @@ groups:
           summary: Idle sessions are expiring more than three times as fast as at this time yesterday
           remedy: Check for an application that has stopped touching its sessions, or a shortened idle timeout.
           runbook_url: docs/operate/alerts.md#sojournsessionsexpirefast
+      - alert: SojournForwarderFailing
+        # A forwarder that restarts while its destination is down alternates between these conditions.
+        expr: >-
+          min by (job, instance) (up{job="sojourn-forward"} == 0 or sojourn_forward_destination_up == 0
+          or sojourn_forward_lag_seconds > 60)
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: Forwarder {{ $labels.instance }} is down, cannot deliver events, or is more than a minute behind
+          remedy: Read the forwarder's log, and repair the cause before the nodes discard its unread events.
+          runbook_url: docs/operate/alerts.md#sojournforwarderfailing
+      - alert: SojournForwarderNearsLogEnd
+        # The lag exceeds half of the log's retention, which can be minutes or days.
+        expr: sojourn_forward_retention_remaining_seconds < sojourn_forward_lag_seconds
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: The nodes will discard unread events of forwarder {{ $labels.instance }} in {{ $value | humanizeDuration }}
+          remedy: Restore or speed up the destination, or increase the nodes' log retention.
+          runbook_url: docs/operate/alerts.md#sojournforwardernearslogend
+      - alert: SojournForwarderMissedEvents
+        # Most gaps are found at startup, before the first scrape, so the counter is never seen to increase.
+        expr: >-
+          increase(sojourn_forward_gaps_total[30m]) > 0
+          or (sojourn_forward_gaps_total > 0 unless sojourn_forward_gaps_total offset 30m)
+          or (sojourn_forward_gaps_total > 0 and on (job, instance) min_over_time(up[30m]) == 0)
+        labels: {severity: ticket}
+        annotations:
+          summary: Forwarder {{ $labels.instance }} has reported a gap in its events
+          remedy: Have the webhook or Kafka consumers check their sessions again. PostgreSQL resynchronizes automatically.
+          runbook_url: docs/operate/alerts.md#sojournforwardermissedevents
