@@ -29,7 +29,7 @@ services:
     user: "0:0"
     network_mode: none
     entrypoint: ["sh", "/setup"]
-    volumes: ["./setup:/setup:ro", "cluster:/cluster"]
+    volumes: ["./setup:/setup:ro", "./forward:/forward:ro", "cluster:/cluster"]
 
   eu-1:
     <<: *node

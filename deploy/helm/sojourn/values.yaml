@@ -162,6 +162,10 @@ restore:
   # REGION or REGION/BACKUP. Default: all backups of this region.
   from: ""
 
+# Forwarders by name. Each sends the events of one Sojourn namespace to a webhook, Kafka or PostgreSQL, such as
+# {logouts: {namespace: shop, to: "https://shop.example/events", signingSecret: logouts}}. See docs/deploy/forwarders.md.
+forwarders: {}
+
 # Requires the Prometheus operator.
 serviceMonitor:
   enabled: false

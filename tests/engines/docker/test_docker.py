@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.engines.forwarding import SandboxWebhook
 from tests.engines.http_port import PROVIDER_ADDRESS, HttpPort, listeners
 from tests.support import ROOT, pages, tools
 from tests.support.node_package import install_package
@@ -14,7 +15,8 @@ from tests.support.polling import wait_until
 from tests.support.terminal import Terminal
 
 HERE = Path(__file__).resolve().parent
-LOCAL_FILES = shutil.ignore_patterns("operator", ".env")
+LOCAL_FILES = shutil.ignore_patterns("operator", ".env", "logouts")
+WEBHOOK_ADDRESS = "10.79.0.3"
 TIMEOUT_S = 120
 REGION_PORTS = (6381, 6382, 6383)
 HTTP_PORTS = (7301, 7302, 7303)
@@ -284,6 +286,28 @@ def test_data_credentials_and_revocations_outlive_the_containers(host, http_port
         http_port(port).wait_for_status(401)
     assert "application" not in host.run(f"{api_key} list")
     assert "could not resolve" not in host.run("docker compose logs haproxy"), "HAProxy started before the nodes"
+    host.run("docker compose down --volumes --timeout 0")
+
+
+def test_forwarder_delivers_logouts_and_resumes(host, sandbox, stack, tmp_path):
+    """Starts and removes a cluster of its own."""
+    sandbox.shell(f"ip address add {WEBHOOK_ADDRESS}/32 dev lo")
+    webhook = stack.enter_context(SandboxWebhook(sandbox, tmp_path, WEBHOOK_ADDRESS))
+    host.play("cd ~/work/deploy/compose; mv ~/secret .")
+    host.path("forwarders.yaml").write_text(webhook.block("compose-forwarders"))
+    # The other regions need only their seeds.
+    up = "docker compose up --detach --wait logouts prometheus us-1 ap-1"
+    host.play(webhook.block("compose-forwarder").replace("docker compose up --detach --wait", up))
+    query = """curl -sS localhost:9090/api/v1/query --data-urlencode 'query=up{job="sojourn-forward"} == 1'"""
+    host.wait_for_output(f"{query} | grep -o logouts.example", "logouts.example")
+    webhook.check_forwarder(
+        lambda command: host.run(f"docker compose run --rm sojourn {command}"),
+        stop=lambda: host.run("docker compose rm --stop --force logouts"),
+        start=lambda: host.run(up),
+    )
+    create = "docker compose exec logouts sojourn session create --namespace shop --region eu --json"
+    assert "NOT_GRANTED" in host.run(create, succeeds=False)
+    host.check_log_hides_password("docker compose logs", webhook.secret)
     host.run("docker compose down --volumes --timeout 0")
 
 

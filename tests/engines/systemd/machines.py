@@ -133,4 +133,4 @@ class Machine:
         wait_on_machines(f"{self.name} is ready", lambda: self.unit_property("StatusText") == "Ready")
 
     def print_log(self):
-        print(f"-- {self.name}", self.run("journalctl --no-pager --lines 25 --unit 'sojournd*'", status=None), sep="\n")
+        print(f"-- {self.name}", self.run("journalctl --no-pager --lines 25 --unit 'sojourn*'", status=None), sep="\n")

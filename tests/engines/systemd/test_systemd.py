@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.engines.forwarding import SandboxWebhook
 from tests.engines.systemd.machines import NETWORK, Machine, block, in_parallel, wait_on_machines
 from tests.support import ROOT, pages, tools
 from tests.support.processes import run
@@ -25,7 +26,7 @@ def machines(sandbox, binaries, has_failed):
     tools.add_to_path(HERE / "bin")
     run(ROOT / "deploy/debian/build", binaries, sandbox.home / "sojourn.deb")
     sandbox.shell(f"ip link add machines type bridge; ip addr add {NETWORK}.1/24 dev machines; ip link set machines up")
-    names = ["eu-1", "us-1", "ap-1", "eu-2", "old-1", "old-2", "released-1"]
+    names = ["eu-1", "us-1", "ap-1", "eu-2", "old-1", "old-2", "released-1", "events-1"]
     machines = {name: Machine(sandbox, name, number) for number, name in enumerate(names)}
     disks = {"us-1": "/var/lib/sojourn", "old-2": "/var/lib/private/sojourn"}
     in_parallel(lambda machine: machine.boot(installed, disks.get(machine.name)), machines.values())
@@ -326,3 +327,35 @@ def test_purge_keeps_configuration_and_data(machines):
     assert machine.unit_property("ActiveState") == "inactive"
     assert machine.run(files) == before
     machine.run("test -s /var/lib/sojourn/CURRENT; test -s /var/log/sojourn/audit.jsonl")
+
+
+def test_forwarder_delivers_logouts_and_resumes(sandbox, machines, stack, tmp_path):
+    """Uses a cluster of its own."""
+    machine = machines["events-1"]
+    names = {"prod": "events", "eu-1 us-1 ap-1": machine.name, "eu-1": machine.name}
+    unit = "sojourn-forward@logouts"
+
+    def as_client(client, script, status=0):
+        files = f"events/clients/{client}"
+        tls = f"SOJOURN_CA={files}/ca.pem SOJOURN_CERT={files}/client.pem SOJOURN_KEY={files}/client.key"
+        return sandbox.shell(f"export SOJOURN_ENDPOINTS={machine.host}:7001 {tls}\n{script}", status)
+
+    install(machine)
+    sandbox.shell(f"sojourn prepare events eu/{machine.name}={machine.host}\n{pages.substitute(block('copy'), names)}")
+    machine.run(block("start"))
+    machine.wait_until_ready()
+    webhook = stack.enter_context(SandboxWebhook(sandbox, tmp_path, f"{NETWORK}.1"))
+    (sandbox.home / "forward.env").write_text(pages.substitute(webhook.block("forward-env"), names))
+    as_client("operator", pages.substitute(webhook.block("systemd-forwarder"), names))
+    probe = f"ip netns exec {machine.name} curl -sS http://127.0.0.1:7082/healthz"
+    wait_on_machines("the forwarder has started", lambda: sandbox.shell(probe, status=None) == "ok")
+    webhook.check_forwarder(
+        lambda command: as_client("operator", f"sojourn {command}"),
+        stop=lambda: machine.run(f"systemctl stop {unit}"),
+        start=lambda: machine.run(f"systemctl start {unit}"),
+    )
+    assert "NOT_GRANTED" in as_client("forward.logouts", "sojourn session create --namespace shop --json", None)
+    print(machine.run(f"systemd-analyze security --threshold=19 {unit}").splitlines()[-1])
+    machine.run(block("purge"))
+    assert machine.run(f"systemctl show --value --property ActiveState {unit}") == "inactive"
+    assert machine.run("find /etc/systemd -type l -path '*sojourn*'") == ""

@@ -41,6 +41,10 @@ template:
           {{- range (include "sojourn.clients" . | fromYaml).clients }}
           - --client={{ .name }}={{ .namespace }}/{{ .secretName }}
           {{- end }}
+          {{- $namespace := .Release.Namespace }}
+          {{- range include "sojourn.forwarders" . | fromJson }}
+          - --certificate={{ .client }}={{ $namespace }}/{{ .fullname }}
+          {{- end }}
           {{- range .Values.otherRegions }}
           - --other-region={{ . }}
           {{- end }}
@@ -97,6 +101,9 @@ passwords: {{ quote .Values.passwords.existingSecret }}
 {{- end }}
 {{- range $root.Values.otherRegions }}
 {{- $own = append $own (print $name "-join-" .) }}
+{{- end }}
+{{- range include "sojourn.forwarders" $root | fromJson }}
+{{- $own = append $own .fullname }}
 {{- end }}
 {{- $secretsByNamespace := dict $root.Release.Namespace $own }}
 {{- range (include "sojourn.clients" $root | fromYaml).clients }}

@@ -16,6 +16,9 @@
 {{- range (include "sojourn.clients" . | fromYaml).clients }}
 {{- $certificates = append $certificates (dict "secret" (print .secretName "-tls") "identity" (print "client/" .name) "namespace" .namespace) }}
 {{- end }}
+{{- range include "sojourn.forwarders" . | fromJson }}
+{{- $certificates = append $certificates (dict "secret" .fullname "identity" (print "client/" .client)) }}
+{{- end }}
 {{- range $certificates }}
 ---
 apiVersion: cert-manager.io/v1

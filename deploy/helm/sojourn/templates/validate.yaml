@@ -53,3 +53,18 @@
 {{- fail (printf "set %s instead of config.node.%s" $value $key) }}
 {{- end }}
 {{- end }}
+{{- range $name, $forwarder := include "sojourn.forwarders" . | fromJson }}
+{{- if or (gt (len .fullname) 52) (gt (len .client) 64) }}
+{{- fail (printf "the name of forwarders.%s is too long: %s can have 52 characters, and %s can have 64" $name .fullname .client) }}
+{{- end }}
+{{- /* An error from the schema would print the URL, which may contain a password. */}}
+{{- if not (regexMatch "^(https?|kafkas?|postgres(ql)?)://." .to) }}
+{{- fail (printf "forwarders.%s.to must be the URL of a webhook, a Kafka topic or a PostgreSQL database" $name) }}
+{{- end }}
+{{- if regexMatch "^[a-z]+://[^/@]*:[^/@]*@|[?&]password=" .to }}
+{{- fail (printf "forwarders.%s.to must not contain a password: use passwordSecret" $name) }}
+{{- end }}
+{{- if ne (hasPrefix "http" .to) (not (empty .signingSecret)) }}
+{{- fail (printf "forwarders.%s.signingSecret is required for a webhook, and invalid for other destinations" $name) }}
+{{- end }}
+{{- end }}
