@@ -5,12 +5,12 @@ import shlex
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from tests.support.certificates import create_server_certificate
-from tests.support.forwarder import Forwarder
 
 from tests.support import ROOT, pages
+from tests.support.certificates import create_server_certificate
 from tests.support.cluster import Cluster
 from tests.support.databases import Database, Postgres
+from tests.support.forwarder import Forwarder
 from tests.support.polling import wait_until
 from tests.support.ports import reserve_ports
 from tests.support.processes import run

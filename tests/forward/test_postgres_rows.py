@@ -7,10 +7,10 @@ import time
 from contextlib import closing
 
 import pytest
-from tests.support.forwarder import Forwarder
 
 from tests.support.cluster import Cluster
 from tests.support.databases import Database, Postgres
+from tests.support.forwarder import Forwarder
 from tests.support.polling import wait_until
 from tests.support.protos import SESSIONS, GrpcClient
 from tests.support.session_table import key_of, wait_for_equal_view

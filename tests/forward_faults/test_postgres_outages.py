@@ -3,10 +3,10 @@
 import signal
 
 import pytest
-from tests.support.forwarder import Forwarder
 
 from tests.support.cluster import Cluster
 from tests.support.databases import Database, Postgres
+from tests.support.forwarder import Forwarder
 from tests.support.polling import wait_until
 
 ENDED_ROWS = 100_000

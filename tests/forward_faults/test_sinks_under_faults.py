@@ -9,19 +9,19 @@ from contextlib import contextmanager, suppress
 from urllib.parse import urlsplit
 
 import pytest
-from tests.support.forwarder import Forwarder
-from tests.support.kafka import Kafka
-from tests.support.webhook import Webhook
 
 from tests.faults.background import repeating
 from tests.forward_faults.deliveries import Deliveries
 from tests.forward_faults.workload import REQUEST_ERRORS, Workload
 from tests.support.cluster import NAMESPACE, Cluster
 from tests.support.databases import Database, Postgres
+from tests.support.forwarder import Forwarder
+from tests.support.kafka import Kafka
 from tests.support.polling import wait_until
 from tests.support.protos import SESSIONS
 from tests.support.provider import running_provider
 from tests.support.session_table import wait_for_equal_view
+from tests.support.webhook import Webhook
 
 pytestmark = pytest.mark.scenario
 

@@ -11,9 +11,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Self
 
-from tests.support.certificates import create_server_certificate
-
 from tests.support import tools
+from tests.support.certificates import create_server_certificate
 from tests.support.polling import wait_until
 from tests.support.ports import reserve_ports
 from tests.support.processes import run, running, wait_for_server

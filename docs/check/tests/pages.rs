@@ -123,7 +123,7 @@ fn every_code_block_is_covered_by_a_check() {
                     );
                 }
                 "toml" => check_toml(&block),
-                "go" | "java" | "js" | "python" => {
+                "go" | "java" | "js" | "python" | "sql" => {
                     assert!(
                         block.is_run_in_ci,
                         "{place}: add `played` after the language so that CI runs the block"
