@@ -20,7 +20,7 @@ services:
   grant:
     <<: *client
     entrypoint: [/usr/bin/sojourn, access, set, --region=eu]
-    # A new cluster accepts grants only once its nodes have agreed on a data format.
+    # The request can fail while other nodes are still joining.
     restart: on-failure:10
     depends_on:
       eu-1: &healthy {condition: service_healthy, required: false}
