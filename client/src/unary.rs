@@ -72,7 +72,7 @@ impl Client {
     }
 }
 
-/// Prefers the first nodes, so that a retry usually reaches the node that remembers its idempotency key.
+/// Probes the nodes in order of preference, so that a healthy cluster needs only one probe.
 async fn find_responsive_node(channels: &[Channel], delay: Duration) -> Option<usize> {
     let mut probes = FuturesUnordered::new();
     for (index, channel) in channels.iter().enumerate() {

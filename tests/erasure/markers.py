@@ -42,7 +42,7 @@ class Api:
         self.node = node
         self.namespace = namespace
 
-    def call(self, method: str, status: int | None = 200, **fields: object) -> Any:
+    def call(self, method: str, status: int | None = 200, /, **fields: object) -> Any:
         response = call_api(self.node.api_port, self.cluster.api_key, method, {"namespace": self.namespace, **fields})
         assert status in (None, response.status), response.body
         return json.loads(response.body)

@@ -11,7 +11,7 @@ from tests.backup.sites import Sites
 from tests.erasure.markers import CONFIG, ERASURES, EVERY_REPLICA, Api, markers, stage_of
 from tests.support.cluster import NAMESPACE, Cluster
 from tests.support.polling import wait_until
-from tests.support.processes import run, run_combined
+from tests.support.processes import run_combined
 from tests.support.protos import SESSIONS, GrpcClient
 from tests.support.shim import Shim
 
@@ -154,15 +154,6 @@ def test_a_mixed_cluster_rejects_erasures_and_an_upgraded_one_erases_old_records
     wait_until("the upgrade is complete", lambda: newer.erase("nobody"), ignore=(AssertionError,))
     newer.wait_for(newer.erase("ada"), "ERASED")
     assert older.in_export("ada") == newer.in_export("ada") == set()
-
-
-def test_the_client_avoids_a_frozen_node(binaries, tmp_path, stack):
-    cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=3)).start(CONFIG)
-    for index, node in enumerate(cluster.nodes):
-        cluster.settle()
-        with node.frozen():
-            for command in ("logout", "erase") * 2:
-                run(*cluster.command_at(cluster.nodes[index - 1]), "principal", command, "ada")
 
 
 def test_10_000_erasures_share_sweeps(binaries, tmp_path, stack):

@@ -70,3 +70,31 @@ async fn node_waiting_for_lookup_is_not_marked_unresponsive() {
         "the client's own region must serve the request"
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn global_logouts_and_erasures_avoid_an_unresponsive_node() {
+    let cluster = Cluster::start("eu", 3);
+    let client = cluster.client("eu").await;
+    // Requests rotate through the nodes, so one in three would wait for the frozen node until it times out.
+    let erase = || {
+        join_all(
+            ["ada", "bob", "cy"]
+                .map(|user| client.erase_principal("shop", user).timeout_ms(5_000).into_future()),
+        )
+    };
+    let log_out = || {
+        join_all(
+            ["ada", "bob", "cy"]
+                .map(|user| client.end_all_sessions("shop", user).timeout_ms(5_000).into_future()),
+        )
+    };
+    // The first erasure switches the data format, which needs all nodes.
+    erase().await;
+    let pid = cluster.node_pid("eu-2");
+    send_signal(pid, Signal::STOP);
+    let logouts = log_out().await;
+    let erasures = erase().await;
+    send_signal(pid, Signal::CONT);
+    assert!(logouts.iter().all(Result::is_ok), "{logouts:?}");
+    assert!(erasures.iter().all(Result::is_ok), "{erasures:?}");
+}
