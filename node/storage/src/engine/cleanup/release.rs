@@ -166,7 +166,8 @@ impl EngineShared {
         self: &Arc<Self>,
         before_block: &BTreeMap<Partition, u64>,
     ) -> Result<(), EngineError> {
-        let mut batch = Batch::default();
+        let has_moved = |key: &Key| before_block.contains_key(&key.partition(self.config.partition_count));
+        let mut batch = self.displaced_records.lock().remove_matching(has_moved);
         for (partition, before_block) in before_block {
             batch.put(
                 Tree::Partitions,

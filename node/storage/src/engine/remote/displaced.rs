@@ -76,7 +76,15 @@ impl DisplacedRecords {
         batch
     }
 
-    /// Deletes the stored records that no partial record waits for, for example because their partition has moved.
+    /// Drops the matching records, and returns the changes that the store needs. The caller must apply them.
+    pub(in crate::engine) fn remove_matching(&mut self, matches: impl Fn(&Key) -> bool) -> Batch {
+        let keys: BTreeSet<Key> =
+            self.records.keys().chain(&self.stored_keys).copied().filter(matches).collect();
+        keys.iter().for_each(|key| drop(self.take(key)));
+        self.checkpoint(keys)
+    }
+
+    /// Deletes the stored records that no partial record waits for.
     pub(in crate::engine) fn delete_orphans(
         &mut self,
         partial_keys: &BTreeSet<Key>,
@@ -86,8 +94,7 @@ impl DisplacedRecords {
         if orphans.is_empty() {
             return Ok(());
         }
-        orphans.iter().for_each(|key| drop(self.take(key)));
-        let mut batch = self.checkpoint(orphans);
+        let mut batch = self.remove_matching(|key| orphans.contains(key));
         batch.remove(Tree::Meta, RECORDS_UNCHANGED_KEY);
         store.apply(batch)
     }
