@@ -1,5 +1,6 @@
 """A region that joins a cluster behaves like one Redis server as soon as its nodes report ready."""
 
+import json
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
@@ -26,7 +27,9 @@ def increment_once_ready(client: RedisClient) -> None:
 
 
 def wait_for_rebalancing(cluster: Cluster) -> None:
-    wait_until("no partition moves", lambda: "Rebalancing from" not in cluster.cli("layout"), interval=0.3)
+    wait_until(
+        "no partition moves", lambda: not json.loads(cluster.cli("layout", "--json"))["next_version"], interval=0.3
+    )
 
 
 @pytest.mark.parametrize(("order", "minority"), [("together", "stop"), ("staggered", "serve")])
