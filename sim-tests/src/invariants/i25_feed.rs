@@ -30,6 +30,8 @@ struct FeedHistory {
     reported_writes: BTreeSet<(u32, FeedWriteId)>,
     operation_indexes_seen_in_feed: BTreeSet<usize>,
     revoked_sessions: BTreeSet<SessionId>,
+    /// Each of these events stands for one write of a session that an erasure may have ended.
+    erased_write_count: usize,
     /// When the change feed last warned its client that some writes were missing from the feed, in
     /// microseconds, for each partition.
     last_gap_report_us_by_partition: BTreeMap<u32, u64>,
@@ -63,6 +65,7 @@ impl Invariant for ChangeFeedInvariant {
         }
         for region in 0..oracle.plan().shape.regions.len() {
             let feed = self.feeds_by_region.entry(region).or_default();
+            let mut erased_writes = 0..feed.erased_write_count;
             for session in oracle.sessions_with_requests() {
                 let gap_us = feed.last_missed_writes_at_us(self.partitions_by_session.get(&session));
                 let mut required = oracle
@@ -71,6 +74,9 @@ impl Invariant for ChangeFeedInvariant {
                 if let Some(request) = required.find(|request| {
                     !may_be_missing_from_feed(request, gap_us, oracle)
                         && !feed.contains_required_event_for(request, oracle)
+                        && (request.planned_operation.action == Action::Revoke
+                            || !oracle.may_have_ended_without_revoke(session)
+                            || erased_writes.next().is_none())
                 }) {
                     return Err(format!(
                         "the change feed of region {region} never reported request {} on {session}",
@@ -95,6 +101,7 @@ impl ChangeFeedInvariant {
         let feed = self.feeds_by_region.entry(region).or_default();
         match event {
             FeedEvent::WritesMissed => drop(feed.last_gap_report_us_by_partition.insert(partition, at_us)),
+            FeedEvent::ErasedWrite => feed.erased_write_count += 1,
             FeedEvent::Revoked { session } => drop(feed.revoked_sessions.insert(session)),
             FeedEvent::AttributeWritten { operation_index, replica_id, at_ms } => {
                 if let Some(planned) = oracle.plan().operations.get(operation_index) {

@@ -114,6 +114,7 @@ pub(crate) fn describe_event(run_event: &RunEvent, plan: &Plan, names: &ClusterN
                     format!("the write of request {operation_index}")
                 }
                 FeedEvent::Revoked { session } => format!("the revocation of {session}"),
+                FeedEvent::ErasedWrite => "a write of an erased user".to_owned(),
                 FeedEvent::WritesMissed => "missed events".to_owned(),
             };
             format!("the change feed in {region} reports {details} (partition {partition})")

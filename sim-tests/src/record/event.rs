@@ -225,6 +225,8 @@ pub enum FeedEvent {
         /// epoch.
         at_ms: u64,
     },
+    /// An attribute was written, but an erasure has removed the value that identifies the operation.
+    ErasedWrite,
     /// A single session was revoked.
     Revoked {
         /// The revoked session.

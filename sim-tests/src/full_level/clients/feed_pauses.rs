@@ -15,11 +15,15 @@ const OPEN_TIMEOUT_MS: u32 = 5_000;
 pub(super) struct FeedPauses {
     context: ClientContext,
     rng: StdRng,
+    pause_ms_max: u64,
 }
 
 impl FeedPauses {
     pub(super) fn new(context: &ClientContext, seed: u64) -> Self {
-        Self { rng: StdRng::seed_from_u64(context.plan.seed ^ seed), context: context.clone() }
+        let mut rng = StdRng::seed_from_u64(context.plan.seed ^ seed);
+        // Some consumers only reconnect, and so are present for most faults.
+        let pause_ms_max = (context.plan.chaos_duration_ms * 2) >> rng.random_range(0..8u32);
+        Self { context: context.clone(), rng, pause_ms_max }
     }
 
     /// Returns how many batches to read before the next pause. That can be none.
@@ -31,7 +35,7 @@ impl FeedPauses {
     pub(super) async fn pause(&mut self, watch: Watch) -> WatchCursor {
         let cursor = watch.cursor();
         drop(watch);
-        let pause_ms_max = (self.context.plan.chaos_duration_ms * 2) >> self.rng.random_range(0..12u32);
+        let pause_ms_max = self.pause_ms_max >> self.rng.random_range(0..8u32);
         let pause = Duration::from_millis(self.rng.random_range(0..=pause_ms_max));
         let mut phase = self.context.shared_state.phase.subscribe();
         let recovered = phase
