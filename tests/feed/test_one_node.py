@@ -98,6 +98,31 @@ def test_recreated_key_has_a_higher_generation(cluster):
     assert events[0]["generation"] <= events[1]["generation"] < events[2]["generation"]
 
 
+def test_expiry_is_reported_although_the_key_was_written_again(cluster):
+    consumer = Consumer(cluster, "reused").paused()
+    with cluster.nodes[0].connect() as redis:
+        redis("SET", "reused", 1, "PX", 50)
+        wait_until("the key has expired", lambda: redis("GET", "reused") is None)
+        redis("SET", "reused", 2)
+    *events, _ = consumer.catch_up("created", [login(cluster, "last")[1]]).events()
+    assert [event["event"] for event in events] == ["created", "expired", "created"]
+    assert events[0]["generation"] == events[1]["generation"] < events[2]["generation"]
+
+
+def test_flushed_and_emptied_keys_end(cluster):
+    events = Consumer(cluster, "flushed").paused()
+    with cluster.nodes[0].connect() as redis:
+        redis.pipeline([("SET", "flushed", 1, "EX", 4), ("FLUSHDB",)])
+        with events.connected():
+            wait_until("the key has ended", lambda: events.events("revoked") or events.events("expired"))
+        assert [event["reason"] for event in events.events("revoked")] == ["namespace"]
+        with Consumer(cluster, "emptied", "--states").connected() as table:
+            redis.pipeline([("HSET", "hash", "field", 1), ("SADD", "set", 1)])
+            wait_until("both keys are live", lambda: len(table.live_table()) == 2, interval=0.2)
+            redis.pipeline([("HDEL", "hash", "field"), ("SREM", "set", 1)])
+            wait_until("both keys have ended", lambda: not table.live_table(), interval=0.2)
+
+
 def test_cursor_of_another_cluster_reports_a_gap_and_skips_nothing(cluster, binaries, tmp_path):
     consumer = Consumer(cluster, "rebuilt").paused()
     with Cluster(binaries, tmp_path, eu=1) as rebuilt:

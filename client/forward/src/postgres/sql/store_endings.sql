@@ -42,8 +42,9 @@ decided AS MATERIALIZED (
            CASE WHEN has_new_user THEN ending.principal_hash ELSE stored.principal_hash END AS principal_hash,
            CASE WHEN NOT has_new_user THEN stored.login_at END AS login_at,
            -- An ending lacks the time of the login, so the session's creation is compared with the erasure.
-           (ending.erased OR stored.erased OR has_new_user AND (
-               SELECT erased_at > coalesce(ending.created_at, '-infinity') OR erased_at >= ending.ended_at
+           -- The erasure of a previous user does not clear the next one.
+           (ending.erased OR stored.erased AND (stored.end_reason = 'erased' OR NOT has_new_user) OR has_new_user AND (
+               SELECT stored.erased OR erased_at > coalesce(ending.created_at, '-infinity') OR erased_at >= ending.ended_at
                FROM sojourn.erasures WHERE principal_hash = ending.principal_hash
            )) IS TRUE AS erased
     FROM merged AS ending

@@ -1,10 +1,10 @@
-//! Names the principal in the log entry that ends a session (data format 12).
+//! Describes the session that a log entry ends or replaces (data format 12).
 //!
-//! The change feed must report whose session has ended, but a tombstone must not keep the name. The name therefore
-//! precedes the fragment, and decoding drops it.
+//! The change feed must report whose session has ended, but the record must not keep the name. The description
+//! therefore precedes the fragment, and decoding drops it.
 //!
 //! ```text
-//! ending = version:4 0:3 revoked:1, length principal, record
+//! ending = version:4 0:3 revoked:1, length principal, length replaced, record
 //! ```
 
 use bytes::Bytes;
@@ -15,27 +15,43 @@ use crate::session::varint::{read_varint, write_varint};
 /// No record has this version. The prefix repeats the revoked flag, by which replication sets priorities.
 const PREFIX_FLAGS: u8 = 0xf0;
 
-/// Unstable. Prefixes the encoded `fragment` that ends a session with its principal, which is empty if it had none.
+/// Unstable. What a log entry says about the record that it was applied to.
 #[doc(hidden)]
-#[must_use]
-pub fn with_ended_principal(fragment: &[u8], principal: &str) -> Bytes {
-    let mut out = Vec::with_capacity(fragment.len() + principal.len() + 3);
-    out.push(prefix_flags(fragment));
-    write_varint(&mut out, principal.len() as u64);
-    out.extend_from_slice(principal.as_bytes());
-    out.extend_from_slice(fragment);
-    out.into()
+#[derive(Clone, PartialEq, Eq)]
+pub struct EndingPrefix<'e> {
+    /// Empty if the record had no login.
+    pub principal: &'e str,
+    /// The encoded metadata of the expired Redis key that the entry replaces. Empty if the entry ends its session.
+    pub replaced: Bytes,
 }
 
-/// Unstable. Reverses [`with_ended_principal`]. Returns `None` if `entry` has no valid prefix.
-#[doc(hidden)]
-#[must_use]
-pub fn split_ended_principal(entry: &Bytes) -> Option<(&str, Bytes)> {
-    let (flags, mut rest) =
-        entry.split_first().filter(|(flags, _)| **flags & !REVOKED_FLAG == PREFIX_FLAGS)?;
-    let length = usize::try_from(read_varint(&mut rest).ok()?).ok()?;
-    let principal = str::from_utf8(rest.split_off(..length)?).ok()?;
-    (*flags == prefix_flags(rest)).then(|| (principal, entry.slice_ref(rest)))
+impl<'e> EndingPrefix<'e> {
+    #[must_use]
+    pub fn prepend_to(&self, fragment: &[u8]) -> Bytes {
+        let mut out = Vec::with_capacity(fragment.len() + self.principal.len() + self.replaced.len() + 5);
+        out.push(prefix_flags(fragment));
+        for field in [self.principal.as_bytes(), &self.replaced] {
+            write_varint(&mut out, field.len() as u64);
+            out.extend_from_slice(field);
+        }
+        out.extend_from_slice(fragment);
+        out.into()
+    }
+
+    /// Reverses [`Self::prepend_to`]. Returns `None` if `entry` has no valid prefix.
+    #[must_use]
+    pub fn split(entry: &'e Bytes) -> Option<(Self, Bytes)> {
+        let (flags, mut rest) =
+            entry.split_first().filter(|(flags, _)| **flags & !REVOKED_FLAG == PREFIX_FLAGS)?;
+        let principal = str::from_utf8(read_field(&mut rest)?).ok()?;
+        let replaced = entry.slice_ref(read_field(&mut rest)?);
+        (*flags == prefix_flags(rest)).then(|| (Self { principal, replaced }, entry.slice_ref(rest)))
+    }
+}
+
+fn read_field<'e>(rest: &mut &'e [u8]) -> Option<&'e [u8]> {
+    let length = usize::try_from(read_varint(rest).ok()?).ok()?;
+    rest.split_off(..length)
 }
 
 fn prefix_flags(fragment: &[u8]) -> u8 {
@@ -50,17 +66,18 @@ mod tests {
 
     proptest! {
         #[test]
-        fn prefix_round_trips_and_keeps_the_priority(fragment: Vec<u8>, principal: String) {
-            let entry = with_ended_principal(&fragment, &principal);
+        fn prefix_round_trips_and_keeps_the_priority(fragment: Vec<u8>, principal: String, replaced: Vec<u8>) {
+            let prefix = EndingPrefix { principal: &principal, replaced: replaced.into() };
+            let entry = prefix.prepend_to(&fragment);
             prop_assert_eq!(is_revocation(&entry), is_revocation(&fragment));
-            prop_assert_eq!(split_ended_principal(&entry), Some((&*principal, fragment.into())));
+            prop_assert!(EndingPrefix::split(&entry) == Some((prefix, fragment.into())));
         }
 
         #[test]
-        fn fuzz_accepted_prefix_is_canonical(flags in 0xf0u8..0xf3, length in 0u8..4, rest: Vec<u8>) {
+        fn fuzz_accepted_prefix_round_trips(flags in 0xf0u8..0xf3, length in 0u8..4, rest: Vec<u8>) {
             let entry = Bytes::from([&[flags, length], &rest[..]].concat());
-            if let Some((principal, fragment)) = split_ended_principal(&entry) {
-                prop_assert_eq!(&with_ended_principal(&fragment, principal), &entry);
+            if let Some((prefix, fragment)) = EndingPrefix::split(&entry) {
+                prop_assert!(EndingPrefix::split(&prefix.prepend_to(&fragment)) == Some((prefix, fragment)));
             }
         }
     }

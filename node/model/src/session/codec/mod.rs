@@ -42,7 +42,7 @@ use bytes::Bytes;
 
 pub(crate) use decode::{Decoder, SortedFieldNameReader, name_equals};
 #[doc(hidden)]
-pub use ending::{split_ended_principal, with_ended_principal};
+pub use ending::EndingPrefix;
 pub use error::DecodeError;
 pub use excerpt::UndecodedSessionFieldCounts;
 pub use header::{RecordHeader, is_revocation, read_header};
@@ -121,12 +121,12 @@ impl Session {
     /// would write.
     pub fn decode(record: &Bytes, limits: &DecodeLimits) -> Result<Self, DecodeError> {
         limits.check_record_size(record)?;
-        let Some((_, fragment)) = split_ended_principal(record) else {
+        let Some((prefix, fragment)) = EndingPrefix::split(record) else {
             return decode::decode_session(record, limits.items_max);
         };
         Some(decode::decode_session(&fragment, limits.items_max)?)
-            .filter(Self::has_ended)
-            .ok_or(DecodeError::Malformed("only the end of a session can name its principal"))
+            .filter(|it| it.has_ended() == prefix.replaced.is_empty())
+            .ok_or(DecodeError::Malformed("the log entry's prefix does not match its fragment"))
     }
 }
 

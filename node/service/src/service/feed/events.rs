@@ -4,7 +4,7 @@ use bytes::Bytes;
 use sojourn_model::directory::erasure::{Erasure, hash_principal};
 use sojourn_model::directory::{EndedSessions, sessions_ended_by_write};
 use sojourn_model::feed::{WriteEvent, WriteEventKind, derive_event, new_user_generation};
-use sojourn_model::session::codec::split_ended_principal;
+use sojourn_model::session::codec::EndingPrefix;
 use sojourn_model::session::{Dot, Key, Partition, Session, SessionView};
 use sojourn_proto::feed::v1 as pb;
 use sojourn_proto::feed::v1::watch_event::Event;
@@ -28,13 +28,16 @@ pub(super) struct Write<'e> {
     pub(super) fragment: Bytes,
     /// The principal of the session that this write ends. Entries before data format 12 lack it.
     pub(super) ended_principal: Option<&'e str>,
+    /// The expired Redis key that this write replaces.
+    pub(super) predecessor: Option<EndingPrefix<'e>>,
 }
 
 impl<'e> Write<'e> {
     pub(super) fn new(partition: Partition, entry: &'e LogEntry) -> Self {
-        let (ended_principal, fragment) = split_ended_principal(&entry.fragment).unzip();
+        let (mut prefix, fragment) = EndingPrefix::split(&entry.fragment).unzip();
+        let ended_principal = prefix.take_if(|it| it.replaced.is_empty()).map(|it| it.principal);
         let fragment = fragment.unwrap_or_else(|| entry.fragment.clone());
-        Self { partition, key: entry.key, dot: entry.dot(), fragment, ended_principal }
+        Self { partition, key: entry.key, dot: entry.dot(), fragment, ended_principal, predecessor: prefix }
     }
 
     /// Returns whether this write creates its session or changes the idle timeout. A touch only postpones the expiry.

@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use sojourn_base::status::Failure;
+use sojourn_base::status::{Failure, REVOKE_REASON_NAMESPACE_LOGOUT};
 use sojourn_model::feed::{ExpiryEventPosition, ExpiryStatus, expiry_status};
 use sojourn_model::session::{Key, Partition, SessionView};
 use sojourn_proto::feed::v1 as pb;
+use sojourn_proto::feed::v1::watch_event::Event;
 
 use super::cursor::BEFORE_ALL_EXPIRIES;
 use super::events::Write;
@@ -24,6 +25,8 @@ struct PartitionExpiries {
     reported_until: ExpiryEventPosition,
     /// No session expires before this time, so the partition needs no scan until then.
     next_at_ms: u64,
+    /// A write with a later timestamp came after all scans so far, including those of the client's earlier streams.
+    scanned_by_ms: u64,
 }
 
 /// The expiries of one partition that a scan has found, but not yet reported.
@@ -46,8 +49,16 @@ pub(super) struct ExpiryReporter {
 }
 
 impl ExpiryReporter {
-    pub(super) fn add_partition(&mut self, partition: Partition, reported_until: ExpiryEventPosition) {
-        self.partitions.insert(partition, PartitionExpiries { reported_until, next_at_ms: 0 });
+    pub(super) fn add_partition(
+        &mut self,
+        partition: Partition,
+        reported_until: ExpiryEventPosition,
+        outbox: &Outbox,
+    ) {
+        self.partitions.insert(
+            partition,
+            PartitionExpiries { reported_until, next_at_ms: 0, scanned_by_ms: fastest_clock_ms(outbox) },
+        );
     }
 
     pub(super) fn reported_until(&self, partition: Partition) -> ExpiryEventPosition {
@@ -62,6 +73,36 @@ impl ExpiryReporter {
     /// Returns whether a round must free memory before the stream reads more of the log.
     pub(super) fn needs_round(&self) -> bool {
         self.lapsed_principals.len() >= REMEMBERED_SESSIONS_MAX
+    }
+
+    /// Reports the expiry of the Redis key that `write` replaces, unless a scan has certainly found it.
+    pub(super) async fn report_predecessor(
+        &self,
+        outbox: &mut Outbox,
+        write: &Write<'_>,
+        successor: &SessionView<'_>,
+    ) {
+        let Some(predecessor) = write.predecessor.as_ref().filter(|_| !outbox.filter.revocations_only) else {
+            return;
+        };
+        let (Some(state), Ok(view)) =
+            (self.partitions.get(&write.partition), outbox.open(&predecessor.replaced))
+        else {
+            return;
+        };
+        let expiry = ExpiryEventPosition { ms: view.expires_at_ms(), key: write.key };
+        if expiry <= state.reported_until
+            && successor.created().wall_ms() > state.scanned_by_ms.max(state.reported_until.ms)
+        {
+            return;
+        }
+        let content = KnownContent::load(outbox, write.key, &view).await;
+        let principal = if view.has_ended() {
+            self.find_principal(outbox, write.key, &content)
+        } else {
+            Some(predecessor.principal)
+        };
+        push_expiry(outbox, write.partition, expiry, &view, &content, principal).await;
     }
 
     /// Schedules the expiry of the session that `write` changes, or reports it if the scans have passed it.
@@ -89,7 +130,7 @@ impl ExpiryReporter {
                     self.late_expiries.pop_first();
                 }
                 self.late_expiries.insert(expiry);
-                self.report(outbox, write.partition, expiry, &record);
+                self.report(outbox, write.partition, expiry, &record).await;
             }
         }
     }
@@ -125,9 +166,10 @@ impl ExpiryReporter {
                 self.lapsed_principals.clear();
             }
         } else if let Some(record) = load_record(outbox, position.key).await {
-            // The session may have been extended or revoked since the scan.
+            self.partitions.entry(partition).and_modify(|it| it.scanned_by_ms = fastest_clock_ms(outbox));
+            // The session may have been extended, revoked or replaced since the scan.
             if self.check(outbox, partition, position.key, &record, position).is_some() {
-                self.report(outbox, partition, position, &record);
+                self.report(outbox, partition, position, &record).await;
             }
         } else {
             report_gap(outbox, partition, position.ms);
@@ -149,6 +191,7 @@ impl ExpiryReporter {
             .scan_for_expiries(partition, &filter.namespace, filter.session_key, state.reported_until, until)
             .await?;
         state.next_at_ms = scan.next_expiry_at_ms;
+        state.scanned_by_ms = fastest_clock_ms(outbox);
         // This check comes last, because a record can be deleted during the scan.
         let forgotten_until_ms =
             service.coordinator.engine.expiries_forgotten_until_ms(partition, &filter.namespace);
@@ -181,15 +224,46 @@ impl ExpiryReporter {
         None
     }
 
-    fn report(&self, outbox: &mut Outbox, partition: Partition, expiry: ExpiryEventPosition, record: &Bytes) {
+    async fn report(
+        &self,
+        outbox: &mut Outbox,
+        partition: Partition,
+        expiry: ExpiryEventPosition,
+        record: &Bytes,
+    ) {
         let Ok(view) = outbox.open(record) else { return };
         let content = KnownContent::find(outbox, expiry.key, Some(record.clone()), &view);
-        let principal =
-            content.principal(outbox).or_else(|| self.lapsed_principals.get(&expiry.key).map(String::as_str));
-        let event = Some(pb::watch_event::Event::Expired(content.to_ended(outbox, "")));
-        let event = pb::WatchEvent { at_ms: expiry.ms, event, ..session_event(expiry.key, &view) };
-        outbox.push_for(principal, partition, EventSource::Expiry, event);
+        let principal = self.find_principal(outbox, expiry.key, &content);
+        push_expiry(outbox, partition, expiry, &view, &content, principal).await;
     }
+
+    fn find_principal<'p>(&'p self, outbox: &Outbox, key: Key, content: &'p KnownContent) -> Option<&'p str> {
+        content.principal(outbox).or_else(|| self.lapsed_principals.get(&key).map(String::as_str))
+    }
+}
+
+async fn push_expiry(
+    outbox: &mut Outbox,
+    partition: Partition,
+    expiry: ExpiryEventPosition,
+    view: &SessionView<'_>,
+    content: &KnownContent,
+    principal: Option<&str>,
+) {
+    // A `FLUSHDB` leaves no tombstones, so its keys come up only at their deadlines.
+    let flushed_at_ms = outbox.service.coordinator.namespace_ended_at_ms(view.namespace()).await.ok();
+    let (at_ms, event) =
+        match flushed_at_ms.filter(|at_ms| view.created().wall_ms() < *at_ms && *at_ms < expiry.ms) {
+            Some(at_ms) => (at_ms, Event::Revoked(content.to_ended(outbox, REVOKE_REASON_NAMESPACE_LOGOUT))),
+            None => (expiry.ms, Event::Expired(content.to_ended(outbox, ""))),
+        };
+    let event = pb::WatchEvent { at_ms, event: Some(event), ..session_event(expiry.key, view) };
+    outbox.push_for(principal.filter(|_| !content.is_erased), partition, EventSource::Expiry, event);
+}
+
+fn fastest_clock_ms(outbox: &Outbox) -> u64 {
+    let coordinator = &outbox.service.coordinator;
+    coordinator.env.clock.wall_ms().saturating_add(coordinator.engine.peer_clock_lead_max_ms())
 }
 
 /// Returns a session's record or, if that was deleted, its cached final state.

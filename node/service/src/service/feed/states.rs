@@ -22,6 +22,7 @@ use super::events::{Write, report_session_write};
 use super::outbox::{EventSource, Outbox, session_event};
 use super::values::{KnownContent, encode_session, encode_session_without_values};
 use crate::coordinator::DenialReason;
+use crate::service::keys::inspect_key;
 use crate::service::keys::shards::is_shard;
 
 const RECORDS_PER_PAGE: usize = 256;
@@ -144,10 +145,10 @@ impl StateReporter {
             return Ok(());
         }
         let login = outbox.open(&write.fragment)?.take_auth_state()?.map(|login| login.principal);
-        let principal = write
-            .ended_principal
-            .or(login)
-            .filter(|_| current.redis_key_generation() == view.redis_key_generation());
+        // A revocation's own entry names the last user, which this login may not.
+        let principal = write.ended_principal.or(login).filter(|_| {
+            current.redis_key_generation() == view.redis_key_generation() && current.revocation().is_none()
+        });
         report_record(outbox, write.partition, write.key, record.clone(), principal).await
     }
 
@@ -264,6 +265,10 @@ async fn report_record(
     let content = KnownContent::find(outbox, key, Some(status.record.clone()), &view);
     let mut event = session_event(key, &view);
     (event.at_ms, event.event) = match &status.denial {
+        // Redis deletes a collection with its last member. The record stays, to merge concurrent additions.
+        None if !event.generation.is_empty() && !inspect_key(&mut outbox.open(&status.record)?)?.0 => {
+            (view.last_seen_ms(), Some(Event::Expired(content.to_ended(outbox, ""))))
+        }
         None => {
             let login_at_ms = view.login_written_at_ms()?;
             let mut session = if outbox.filter.include_changed_values {

@@ -127,7 +127,11 @@ impl FeedWatcher {
         let progress = match &mut self.mode {
             Mode::States(states) => states.resume(&self.outbox, partition, cursor).await,
             Mode::Events(expiries) => {
-                expiries.add_partition(partition, cursor.as_ref().map_or(now, |it| it.expiries_until));
+                expiries.add_partition(
+                    partition,
+                    cursor.as_ref().map_or(now, |it| it.expiries_until),
+                    &self.outbox,
+                );
                 cursor.map(|it| it.delivered_writes)
             }
         };
@@ -203,6 +207,7 @@ impl FeedWatcher {
             _ if outbox.filter.session_key.is_some_and(|key| key != write.key) => {}
             Mode::States(states) => states.report_write(outbox, write, &view).await?,
             Mode::Events(expiries) => {
+                expiries.report_predecessor(outbox, write, &view).await;
                 report_session_write(outbox, write, &view).await;
                 expiries.observe_write(outbox, write, &view).await;
             }

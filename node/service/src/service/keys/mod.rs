@@ -69,7 +69,7 @@ pub use record::{
     JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE, KeyRequestContext, LiveRedisKey, REDIS_SET_STORAGE_NAME,
     RedisKeyView, STRING_VALUE_ATTRIBUTE,
 };
-pub(crate) use scan::ScanResult;
+pub(crate) use scan::{ScanResult, inspect_key};
 #[doc(hidden)]
 pub use scripts::ScriptStore;
 pub use statistics::KeyCount;

@@ -219,17 +219,8 @@ fn add_key_to_scan_result(
     mut key: LiveRedisKey<'_>,
     include_names: bool,
 ) -> Result<usize, Failure> {
-    let mut name = None;
-    let mut has_content = false;
-    let mut is_hidden = false;
-    key.record_view.for_each_entry(&[""; 0], |entry| match entry {
-        SessionFieldView::Attribute(KEY_NAME_ATTRIBUTE, value) => name = Some(value.bytes),
-        SessionFieldView::Attribute(..) => has_content = true,
-        SessionFieldView::Set(ROOT_LINK_SET | EMPTY_HINT_SET, members) => is_hidden |= !members.is_empty(),
-        SessionFieldView::Set(_, members) => has_content |= !members.is_empty(),
-        SessionFieldView::Counter(..) => {}
-    })?;
-    if !has_content || is_hidden {
+    let (is_visible, name) = inspect_key(&mut key.record_view)?;
+    if !is_visible {
         return Ok(0);
     }
     scanned.key_counts_by_after_delete_rule
@@ -239,4 +230,20 @@ fn add_key_to_scan_result(
     let name = name.filter(|_| include_names);
     scanned.key_names.extend(name.map(Bytes::copy_from_slice));
     Ok(name.map_or(0, <[u8]>::len))
+}
+
+/// Returns whether Redis clients see a live record as a key, and its stored name. They see neither a shard nor a
+/// collection without members.
+pub(crate) fn inspect_key<'r>(record: &mut SessionView<'r>) -> Result<(bool, Option<&'r [u8]>), Failure> {
+    let mut name = None;
+    let mut has_content = false;
+    let mut is_hidden = false;
+    record.for_each_entry(&[""; 0], |entry| match entry {
+        SessionFieldView::Attribute(KEY_NAME_ATTRIBUTE, value) => name = Some(value.bytes),
+        SessionFieldView::Attribute(..) => has_content = true,
+        SessionFieldView::Set(ROOT_LINK_SET | EMPTY_HINT_SET, members) => is_hidden |= !members.is_empty(),
+        SessionFieldView::Set(_, members) => has_content |= !members.is_empty(),
+        SessionFieldView::Counter(..) => {}
+    })?;
+    Ok((has_content && !is_hidden, name))
 }

@@ -1,5 +1,5 @@
 //! Reports the changes after which sessions may need tombstones: logouts, policies and conflicting logins.
-//! Also names the principal in the log entry that ends a session.
+//! Also describes an ended session in the log entry that drops its content.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use sojourn_model::directory::decision::is_session_list;
 use sojourn_model::directory::erasure::ERASURE_REASON;
-use sojourn_model::session::codec::with_ended_principal;
-use sojourn_model::session::{Key, Partition, Session, SessionState, SessionView};
+use sojourn_model::session::codec::EndingPrefix;
+use sojourn_model::session::{Key, Partition, Session, SessionState, SessionValidity, SessionView};
 
 use super::key_feed::RecordKeyReceiver;
 use crate::engine::Engine;
@@ -39,21 +39,27 @@ impl EngineShared {
         }
     }
 
-    /// If `fragment` ends the session in `record`, returns its encoding with that session's principal.
-    pub(in crate::engine) fn name_ended_principal(
+    /// If `fragment` ends the session in `record`, or replaces it after its expiry, returns the encoding with a
+    /// description of that session.
+    pub(in crate::engine) fn describe_ended_session(
         &self,
         record: Option<&Bytes>,
         fragment: &Session,
         encoded: &[u8],
+        now_ms: u64,
     ) -> Option<Bytes> {
         let is_erasure = matches!(&fragment.root, SessionState::Revoked(it) if *it.reason == *ERASURE_REASON);
-        let record = record.filter(|_| fragment.has_ended() && !is_erasure)?;
+        let record = record.filter(|_| (fragment.has_ended() || fragment.complete) && !is_erasure)?;
         let mut view = SessionView::open(record, &self.decode_limits).ok()?;
-        if view.has_ended() || !view.has_full_session_state() {
-            return None;
-        }
+        let replaced = if fragment.has_ended() {
+            (!view.has_ended() && view.has_full_session_state()).then(Bytes::new)?
+        } else {
+            let is_replaced = view.redis_key_generation() < fragment.birth.redis_key_generation;
+            (is_replaced && view.liveness(now_ms) == SessionValidity::Expired)
+                .then(|| view.without_content().encode())?
+        };
         let principal = view.take_auth_state().ok()?.map_or("", |login| login.principal);
-        self.format_12.try_use().then(|| with_ended_principal(encoded, principal))
+        self.format_12.try_use().then(|| EndingPrefix { principal, replaced }.prepend_to(encoded))
     }
 
     /// A patch changes only attributes, which in the global partition are a policy's.

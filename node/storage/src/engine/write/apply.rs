@@ -179,7 +179,9 @@ impl EngineShared {
             ChangedRecordParts::for_write(&fragment, old_record.as_ref(), self.config.base_bytes_min);
         // A create or a revocation replicates its entire state, so reuse the bytes that are already encoded.
         let encoded = if fragment == step.state { state.clone() } else { fragment.encode() };
-        let fragment = self.name_ended_principal(old_record.as_ref(), &fragment, &encoded).unwrap_or(encoded);
+        let fragment = self
+            .describe_ended_session(old_record.as_ref(), &fragment, &encoded, step_context.now_ms)
+            .unwrap_or(encoded);
         let block = self.append_write_to_log(partition, write, &fragment)?;
         self.queue_if_it_may_end_sessions(record_key, &state);
         partition.replace_record(record_key, old_record.as_ref(), Some(state), !step.state.complete, changed);
