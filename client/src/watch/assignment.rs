@@ -24,7 +24,7 @@ impl Watch {
             let Some((name, client)) = self.client.change_feed_client_for_node(node) else { continue };
             self.partitions_without_stream.retain(|partition| !partitions.contains(partition));
             let request = self.build_watch_request(&partitions);
-            self.node_streams.push(open_node_stream(name, client, request));
+            self.node_streams.push(open_node_stream(name, client, request, self.silence_max));
         }
         if !self.partitions_without_stream.is_empty() {
             // The layout has no replica for these partitions. Retry later, when a new layout may have one.

@@ -130,6 +130,7 @@ impl<'c> WatchCall<'c> {
             stream_failures_by_node: BTreeMap::new(),
             buffered_messages: VecDeque::new(),
             has_ended: false,
+            silence_max: super::SILENCE_MAX_AT_FIRST,
             progress_by_partition: BTreeMap::new(),
         };
         let timeout = Duration::from_millis(self.subscribe_timeout_ms.max(1).into());

@@ -36,6 +36,9 @@ const RESUBSCRIBE_BACKOFF_MS_MAX: u32 = 2_000;
 /// After this long without a failure, earlier failures no longer count against their nodes.
 const FAILURE_MEMORY: Duration = Duration::from_secs(30);
 
+/// Nodes send a heartbeat every 600 ms.
+const SILENCE_MAX_AT_FIRST: Duration = Duration::from_millis(1_500);
+
 /// A subscription to the change feed, created by [`Client::watch`](crate::Client::watch). Drop it to
 /// unsubscribe.
 ///
@@ -66,6 +69,8 @@ pub struct Watch {
     /// Each message comes with the partitions of its stream.
     buffered_messages: VecDeque<(Arc<[u32]>, pb::WatchEvents)>,
     progress_by_partition: BTreeMap<u32, WatchProgress>,
+    /// How long a new stream may be silent. It doubles after each timeout, because the link may just be slow.
+    silence_max: Duration,
     has_ended: bool,
 }
 
@@ -94,7 +99,11 @@ impl Watch {
         loop {
             if let Some((partitions, message)) = self.buffered_messages.pop_front() {
                 let progress = WatchProgress::from_wire(&message);
-                self.progress_by_partition.extend(partitions.iter().map(|partition| (*partition, progress)));
+                // A heartbeat says nothing about progress.
+                if progress != WatchProgress::default() {
+                    self.progress_by_partition
+                        .extend(partitions.iter().map(|partition| (*partition, progress)));
+                }
                 self.advance_delivered_feed_position(message.cursors);
                 return Some(Ok(message.events.into_iter().filter_map(WatchEntry::from_wire).collect()));
             }
@@ -178,8 +187,12 @@ impl Watch {
                 tracing::debug!(%error, node, partitions = partitions.len(), "feed failed; reconnecting");
                 self.partitions_without_stream.extend(partitions.iter());
                 // Otherwise, a rolling restart would rule out one local node after another.
-                if runtime::now() > self.resubscribe_at + FAILURE_MEMORY {
+                if runtime::now() > self.resubscribe_at + FAILURE_MEMORY + 2 * self.silence_max {
                     self.stream_failures_by_node.clear();
+                    self.silence_max = SILENCE_MAX_AT_FIRST;
+                }
+                if matches!(error, Error::DeadlineExceeded) {
+                    self.silence_max = FAILURE_MEMORY.min(2 * self.silence_max);
                 }
                 let failures = self.stream_failures_by_node.entry(node).or_default();
                 *failures = failures.saturating_add(1);

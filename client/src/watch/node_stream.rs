@@ -1,10 +1,12 @@
 //! The change feed stream from one node.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::stream::{BoxStream, Stream, StreamExt};
 use sojourn_proto::feed::v1 as pb;
 use sojourn_proto::feed::v1::feed_service_client::FeedServiceClient;
+use tokio::time::timeout;
 use tonic::Streaming;
 
 use crate::error::{Error, from_unary_failure};
@@ -44,6 +46,7 @@ pub(super) fn open_node_stream(
     node: String,
     client: FeedServiceClient<Channel>,
     request: pb::WatchRequest,
+    silence_max: Duration,
 ) -> BoxStream<'static, NodeStreamEvent> {
     let partitions = request.partitions.as_slice().into();
     let wants_states = request.states;
@@ -70,7 +73,28 @@ pub(super) fn open_node_stream(
                 Err(status) => Some((Err(from_unary_failure(&status)), NodeStreamState::Closed)),
             }
         });
-    into_node_stream_events(messages, node, partitions).boxed()
+    into_node_stream_events(fail_after_silence(messages.boxed(), silence_max), node, partitions).boxed()
+}
+
+/// Ends the stream with [`Error::DeadlineExceeded`] if its node's heartbeats stop.
+fn fail_after_silence(
+    messages: BoxStream<'static, Result<pb::WatchEvents, Error>>,
+    silence_max: Duration,
+) -> impl Stream<Item = Result<pb::WatchEvents, Error>> + Send {
+    futures::stream::unfold(Some((messages, None)), move |state| async move {
+        let (mut messages, mut has_heartbeats) = state?;
+        let next = match has_heartbeats {
+            // The first message may have to wait for a connection, and for the writes of a cursor.
+            None => timeout(2 * silence_max, messages.next()).await,
+            Some(true) => timeout(silence_max, messages.next()).await,
+            Some(false) => Ok(messages.next().await),
+        };
+        let Ok(next) = next else { return Some((Err(Error::DeadlineExceeded), None)) };
+        let message = next?;
+        // Older releases send neither progress nor heartbeats.
+        has_heartbeats.get_or_insert(message.as_ref().is_ok_and(|it| it.log_retention_ms > 0));
+        Some((message, Some((messages, has_heartbeats))))
+    })
 }
 
 fn into_node_stream_events(

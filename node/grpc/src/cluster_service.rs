@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::handler::RequestHandler;
-use super::keep_alive::with_keepalive_messages;
+use super::keep_alive::{KEEPALIVE_INTERVAL, with_keepalive_messages};
 use super::status::{Failure, Reason};
 use super::{diagnostics, timeout};
 
@@ -269,7 +269,7 @@ impl ClusterService for ClusterServiceImpl {
         );
         // Resend the current layout as the keepalive message. Clients ignore a layout that they already have.
         let latest = self.handler.clone();
-        let changes = with_keepalive_messages(changes, move || {
+        let changes = with_keepalive_messages(changes, KEEPALIVE_INTERVAL, move || {
             Ok(encode_layout(&latest.coordinator.router.membership()))
         });
         let until_stopped = changes.take_until(self.shutdown_token.clone().cancelled_owned());

@@ -17,6 +17,8 @@ use super::keep_alive::with_keepalive_messages;
 use super::stall_timeout::with_stall_timeout;
 use super::status::Failure;
 
+/// Clients detect a frozen node by the absence of messages.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(600);
 /// A node keeps its streams through a fault that is shorter than this.
 const FAULT_TOLERANCE: Duration = Duration::from_secs(1);
 
@@ -36,10 +38,11 @@ impl FeedService for FeedServiceImpl {
         let states = request.get_ref().states;
         let messages = self.feed.watch(permit, request.into_inner()).await.map_err(Failure::into_status)?;
         let messages = messages.map_err(Failure::into_status);
-        let until_stopped =
-            with_keepalive_messages(messages, move || Ok(pb::WatchEvents { states, ..Default::default() }))
-                .take_until(wait_until_faulty(self.handler.readiness.watch()))
-                .take_until(self.shutdown_token.clone().cancelled_owned());
+        let until_stopped = with_keepalive_messages(messages, HEARTBEAT_INTERVAL, move || {
+            Ok(pb::WatchEvents { states, ..Default::default() })
+        })
+        .take_until(wait_until_faulty(self.handler.readiness.watch()))
+        .take_until(self.shutdown_token.clone().cancelled_owned());
         let spawn = &*self.handler.coordinator.env.spawn;
         Ok(Response::new(Box::pin(with_stall_timeout(until_stopped, spawn))))
     }

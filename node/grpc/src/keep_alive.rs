@@ -6,16 +6,17 @@ use futures::stream::{self, Stream, StreamExt};
 
 /// How long a stream may be idle before a keepalive message is sent. Proxies close a stream after 15 to 60
 /// idle seconds, even if its connection has other traffic.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Passes `messages` through, and inserts the result of `make_keepalive` whenever the stream has been idle
-/// for `KEEPALIVE_INTERVAL`.
+/// for `interval`.
 pub(super) fn with_keepalive_messages<T>(
     messages: impl Stream<Item = T> + Send + 'static,
+    interval: Duration,
     make_keepalive: impl Fn() -> T + Send + 'static,
 ) -> impl Stream<Item = T> + Send + 'static {
-    stream::unfold((Box::pin(messages), make_keepalive), |(mut messages, make_keepalive)| async move {
-        let message = match tokio::time::timeout(KEEPALIVE_INTERVAL, messages.next()).await {
+    stream::unfold((Box::pin(messages), make_keepalive), move |(mut messages, make_keepalive)| async move {
+        let message = match tokio::time::timeout(interval, messages.next()).await {
             Ok(message) => message?,
             Err(_) => make_keepalive(),
         };
@@ -33,7 +34,8 @@ mod tests {
             tokio::time::sleep(KEEPALIVE_INTERVAL * 5 / 2).await;
             "told"
         });
-        let received: Vec<&str> = with_keepalive_messages(delayed, || "nothing new").collect().await;
+        let received: Vec<&str> =
+            with_keepalive_messages(delayed, KEEPALIVE_INTERVAL, || "nothing new").collect().await;
         assert_eq!(received, ["nothing new", "nothing new", "told"]);
     }
 }

@@ -147,6 +147,8 @@ impl FeedWatcher {
         loop {
             self.check_partitions_still_served()?;
             while self.step().await? {
+                // Records in memory need no waiting, but the heartbeats and other tasks need their turn.
+                tokio::task::coop::consume_budget().await;
                 if self.outbox.is_full() {
                     return Ok(self.build_message());
                 }
