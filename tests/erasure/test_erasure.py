@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from tests.erasure.markers import CONFIG, ERASURES, EVERY_REPLICA, Api, markers, stage_of
+from tests.erasure.markers import CONFIG, ERASURES, EVERY_REPLICA, SESSIONS, Api, markers, stage_of
 from tests.support.cluster import NAMESPACE, Cluster
 from tests.support.polling import wait_until
 from tests.support.processes import run
@@ -66,6 +66,15 @@ def test_a_new_login_stays_and_the_feed_reports_no_logout(api):
     assert api.state(new) == "live"
     assert [it["device"] for it in api.sessions("cy")] == ["device-of-returned"]
     assert api.in_export("cy") == {"name-of-cy"}
+
+
+def test_a_rejected_login_stores_nothing(api):
+    session = api.log_in("di")
+    api.wait_for(api.erase("di"), "ERASED")
+    changes = {"setAuth": {"principal": "name-of-di", "level": 2}, "device": "device-of-di"}
+    for method in ("Update", "Rotate"):
+        assert api.call(f"{SESSIONS}/{method}", None, sessionId=session, changes=changes)["reason"] == "SESSION_REVOKED"
+    assert api.in_export("di") == set()
 
 
 def test_invalid_requests_are_rejected(api):

@@ -4,8 +4,8 @@ use sojourn_base::status::Failure;
 use sojourn_model::command::Command;
 use sojourn_model::directory::SessionListEntry;
 use sojourn_model::directory::provider_logout::written_claims;
-use sojourn_model::session::{Key, VersionVector};
-use sojourn_storage::engine::ExecuteOptions;
+use sojourn_model::session::{Key, SessionView, VersionVector};
+use sojourn_storage::engine::{ExecuteOptions, Record};
 
 use super::{PrincipalDataToLoad, PrincipalName};
 use crate::coordinator::validity::AccessKind;
@@ -99,8 +99,13 @@ impl RequestCoordinator {
         }
         let policy = self.load_policy(&login.namespace).await?;
         // A login may evict the principal's oldest session, so first check that the engine would accept the
-        // write.
-        if policy.sessions_max() > 0
+        // write. A login to an ended session must not store the device of a user who was erased.
+        let has_ended = |record: Record| {
+            SessionView::open(&record.state, &self.decode_limits).is_ok_and(|it| it.has_ended())
+        };
+        if (policy.sessions_max() > 0
+            || !login.execute_options.is_new_key
+                && self.engine.read(login.target_session.key).await.ok().flatten().is_some_and(has_ended))
             && let Err(error) = self
                 .engine
                 .dry_run_command(login.target_session.key, &login.command, &login.execute_options)
