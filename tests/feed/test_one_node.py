@@ -1,6 +1,7 @@
 """What a consumer gets from one node after a pause."""
 
 import base64
+import shutil
 from collections import Counter
 
 import pytest
@@ -129,3 +130,17 @@ def test_cursor_of_another_cluster_reports_a_gap_and_skips_nothing(cluster, bina
         consumer.cluster = rebuilt.start()
         consumer.catch_up("created", [login(rebuilt, f"user{n}")[1] for n in range(20)])
     assert consumer.events("missed")
+
+
+def test_imported_session_is_a_login(binaries, tmp_path):
+    with Cluster(binaries, tmp_path, eu=1) as cluster:
+        (node,) = cluster.start().nodes
+        _, key = login(cluster, "ada")
+        cluster.cli("export", "shop", "--file", str(tmp_path / "export"))
+        node.kill()
+        shutil.rmtree(node.directory / "data")
+        node.restart()
+        consumer = Consumer(cluster, "import").paused()
+        cluster.cli("import", str(tmp_path / "export"))
+        (event,) = consumer.catch_up("created", [key]).events("created")
+    assert (event["principal"], event["changed"]["login_changed"]) == ("ada", True)

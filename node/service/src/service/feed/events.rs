@@ -75,7 +75,16 @@ pub(super) async fn report_session_write(outbox: &mut Outbox, write: &Write<'_>,
     if outbox.filter.revocations_only && !is_revocation {
         return;
     }
-    let Some(WriteEvent { at_ms, happened }) = derive_event(&fragment, write.dot) else { return };
+    let Some(WriteEvent { at_ms, mut happened }) = derive_event(&fragment, write.dot) else { return };
+    let mut is_anonymous = false;
+    // The login of an imported session keeps its original write ID.
+    if let WriteEventKind::Created(changed) = &mut happened
+        && changed.login.is_none()
+    {
+        changed.login = outbox.open(&write.fragment).and_then(SessionView::into_auth_state).ok().flatten();
+        // The stream of one principal includes what their sessions did before the login.
+        is_anonymous = changed.login.is_none() && outbox.filter.principal.is_empty();
+    }
     let login = match &happened {
         WriteEventKind::Created(changed)
         | WriteEventKind::Changed(changed)
@@ -96,7 +105,11 @@ pub(super) async fn report_session_write(outbox: &mut Outbox, write: &Write<'_>,
         content.state = None;
     }
     let watched = outbox.filter.principal.clone();
-    let mut principal = write.ended_principal.or(login.as_deref()).or_else(|| content.principal(outbox));
+    let mut principal = write
+        .ended_principal
+        .or(login.as_deref())
+        .or(is_anonymous.then_some(""))
+        .or_else(|| content.principal(outbox));
     if principal.is_none() && !watched.is_empty() {
         match owner.and_then(|owner| owner.is_user(&watched)) {
             Some(true) => principal = Some(&watched),
