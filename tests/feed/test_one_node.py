@@ -136,11 +136,13 @@ def test_imported_session_is_a_login(binaries, tmp_path):
     with Cluster(binaries, tmp_path, eu=1) as cluster:
         (node,) = cluster.start().nodes
         _, key = login(cluster, "ada")
-        cluster.cli("export", "shop", "--file", str(tmp_path / "export"))
+        export, key_file = str(tmp_path / "export"), str(tmp_path / "key")
+        cluster.cli("namespace", "key", "-o", key_file)
+        cluster.cli("namespace", "export", "shop", "-o", export, "--key-file", key_file)
         node.kill()
         shutil.rmtree(node.directory / "data")
         node.restart()
         consumer = Consumer(cluster, "import").paused()
-        cluster.cli("import", str(tmp_path / "export"))
+        cluster.cli("namespace", "import", export, "--key-file", key_file)
         (event,) = consumer.catch_up("created", [key]).events("created")
     assert (event["principal"], event["changed"]["login_changed"]) == ("ada", True)
