@@ -17,8 +17,8 @@ use crate::support::nodes::{TestCluster, TestNode, assert_rejected, free_address
 
 const DAY_MS: u64 = 86_400_000;
 const KEY: &str = "sess:8Zq0V1n0Jm2lq7a9dXk3Tb5cWn7eYp2g";
-/// The number of records that always remain: the markers for the switches to data formats 6 and 8.
-const MARKER_RECORD_COUNT: u64 = 2;
+/// The number of records that always remain: the markers for the switches to data formats 6, 8 and 12.
+const MARKER_RECORD_COUNT: u64 = 3;
 /// Flask's default session lifetime of 31 days, in seconds.
 const TTL_S: u64 = 2_678_400;
 
@@ -56,8 +56,9 @@ async fn start_node_with_clock() -> (TestCluster, TestNode, RedisClient, Arc<Adv
     let engine = "[engine]\nsweep_interval_ms = 500\ndisk_timeout_ms = 3600000\n";
     let node = cluster.start_with_env(env, 0, &format!("{engine}{}", redis_listen_config(&address))).await;
     let mut redis = RedisClient::connect(&address).await;
-    // A login makes the node write the marker for data format 8 at once. Its own records then expire.
+    // A login and a logout make the node write the markers for data formats 8 and 12 at once. Their own records then expire.
     assert_eq!(redis.run_inline(r#"SET sess:first '{"user":"eve"}' EX 60"#).await, "OK");
+    assert_eq!(redis.run_inline("DEL sess:first").await, "1");
     test_clock.advance_days(250);
     (cluster, node, redis, test_clock)
 }
