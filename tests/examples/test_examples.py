@@ -23,8 +23,8 @@ PLAYED_BY = {
     "typescript": ["docs/guides/node.md", "docs/guides/express.md"],
     "python": ["docs/guides/python.md", "docs/guides/django.md"],
     "http_api": ["docs/guides/http.md", "docs/guides/gateways.md", "docs/guides/global-logout.md"],
-    "systemd": ["docs/deploy/systemd.md"],
-    "docker": ["docs/deploy/docker.md"],
+    "systemd": ["docs/deploy/systemd.md", "docs/deploy/forwarders.md"],
+    "docker": ["docs/deploy/docker.md", "docs/deploy/forwarders.md"],
     "forward": ["docs/guides/postgresql.md", "docs/guides/webhooks.md", "docs/reference/events.md"],
     "client_failover": ["docs/guides/redis.md"],
 }
