@@ -65,7 +65,7 @@ def assert_old_release_is_rejected(cluster, node):
     node.log.unlink()
     node.start(cluster.binaries)
     assert node.process.wait(60) != 0
-    assert "must be upgraded: this cluster uses data format 8" in node.log.read_text()
+    assert "must be upgraded: this cluster uses data format 12" in node.log.read_text()
 
 
 def test_old_release_stores_live_deleted_and_reused_keys(stored, paused_scenarios):

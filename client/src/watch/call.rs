@@ -130,13 +130,14 @@ impl<'c> WatchCall<'c> {
             stream_failures_by_node: BTreeMap::new(),
             buffered_messages: VecDeque::new(),
             has_ended: false,
+            upgrade_error: None,
             silence_max: super::SILENCE_MAX_AT_FIRST,
             progress_by_partition: BTreeMap::new(),
         };
         let timeout = Duration::from_millis(self.subscribe_timeout_ms.max(1).into());
         match tokio::time::timeout(timeout, watch.wait_until_subscribed()).await {
             Ok(started) => started.map(|()| watch),
-            Err(_) => Err(Error::DeadlineExceeded),
+            Err(_) => Err(watch.upgrade_error.unwrap_or(Error::DeadlineExceeded)),
         }
     }
 }

@@ -72,6 +72,8 @@ pub struct Watch {
     /// How long a new stream may be silent. It doubles after each timeout, because the link may just be slow.
     silence_max: Duration,
     has_ended: bool,
+    /// The latest error of a node that waits for an upgrade. It explains why a subscription has timed out.
+    upgrade_error: Option<Error>,
 }
 
 impl Watch {
@@ -193,6 +195,9 @@ impl Watch {
                 }
                 if matches!(error, Error::DeadlineExceeded) {
                     self.silence_max = FAILURE_MEMORY.min(2 * self.silence_max);
+                }
+                if error.reason() == "UNSUPPORTED_REQUEST" {
+                    self.upgrade_error = Some(error);
                 }
                 let failures = self.stream_failures_by_node.entry(node).or_default();
                 *failures = failures.saturating_add(1);

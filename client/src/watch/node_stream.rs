@@ -113,3 +113,21 @@ fn into_node_stream_events(
         }
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::stream;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn silence_ends_only_the_stream_of_a_node_with_heartbeats() {
+        for (log_retention_ms, should_fail) in [(1, true), (0, false)] {
+            let first = pb::WatchEvents { log_retention_ms, ..Default::default() };
+            let frozen = stream::iter([Ok(first)]).chain(stream::pending()).boxed();
+            let mut later = fail_after_silence(frozen, Duration::from_secs(1)).skip(1).boxed();
+            let next = timeout(Duration::from_secs(60), later.next()).await;
+            assert_eq!(matches!(next, Ok(Some(Err(Error::DeadlineExceeded)))), should_fail);
+        }
+    }
+}
