@@ -64,6 +64,7 @@ pub const APPLICATION_SERVICES: [&str; 3] = [
 ];
 
 /// Unstable. All services of the HTTP port. The length of [`APPLICATION_SERVICES`] is part of its released type.
+#[doc(hidden)]
 pub const HTTP_PORT_SERVICES: &[&str] = {
     let [sessions, directory, tokens] = APPLICATION_SERVICES;
     &[sessions, directory, erasure_service_server::SERVICE_NAME, tokens]

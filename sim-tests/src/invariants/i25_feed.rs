@@ -101,7 +101,7 @@ impl ChangeFeedInvariant {
         let feed = self.feeds_by_region.entry(region).or_default();
         match event {
             FeedEvent::WritesMissed => drop(feed.last_gap_report_us_by_partition.insert(partition, at_us)),
-            FeedEvent::ErasedWrite => feed.erased_write_count += 1,
+            FeedEvent::ERASED_WRITE => feed.erased_write_count += 1,
             FeedEvent::Revoked { session } => drop(feed.revoked_sessions.insert(session)),
             FeedEvent::AttributeWritten { operation_index, replica_id, at_ms } => {
                 if let Some(planned) = oracle.plan().operations.get(operation_index) {

@@ -110,11 +110,11 @@ pub(crate) fn describe_event(run_event: &RunEvent, plan: &Plan, names: &ClusterN
         RunEvent::FeedEventReceived { region, partition, event } => {
             let region = plan.shape.regions.get(*region).map_or("", |region| region.name.as_str());
             let details = match event {
+                &FeedEvent::ERASED_WRITE => "a write of an erased user".to_owned(),
                 FeedEvent::AttributeWritten { operation_index, .. } => {
                     format!("the write of request {operation_index}")
                 }
                 FeedEvent::Revoked { session } => format!("the revocation of {session}"),
-                FeedEvent::ErasedWrite => "a write of an erased user".to_owned(),
                 FeedEvent::WritesMissed => "missed events".to_owned(),
             };
             format!("the change feed in {region} reports {details} (partition {partition})")

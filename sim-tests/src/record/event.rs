@@ -225,8 +225,6 @@ pub enum FeedEvent {
         /// epoch.
         at_ms: u64,
     },
-    /// An attribute was written, but an erasure has removed the value that identifies the operation.
-    ErasedWrite,
     /// A single session was revoked.
     Revoked {
         /// The revoked session.
@@ -234,6 +232,12 @@ pub enum FeedEvent {
     },
     /// The change feed reported a gap: some writes to the partition cannot be delivered to the client.
     WritesMissed,
+}
+
+impl FeedEvent {
+    /// A write whose value, which identifies the operation, an erasure has removed. The released enum cannot grow.
+    pub(crate) const ERASED_WRITE: Self =
+        Self::AttributeWritten { operation_index: usize::MAX, replica_id: 0, at_ms: 0 };
 }
 
 /// An event in a simulated run, which is recorded and checked against the invariants.

@@ -39,7 +39,8 @@ impl<'a> SessionView<'a> {
         Ok(Identity { ids: self.rotations(), logins: &logins, created: self.created() }.agreement())
     }
 
-    /// Returns all concurrent logins. Call this before taking the login.
+    /// Unstable. Returns all concurrent logins. Call this before taking the login.
+    #[doc(hidden)]
     pub fn logins(&self) -> Result<Register<AuthState>, DecodeError> {
         self.decoder.peek_logins(self.section_mask)
     }

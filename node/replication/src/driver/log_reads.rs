@@ -21,9 +21,9 @@ const PAGE_BYTES: usize = 512 << 10;
 /// A page can exceed its size by one log block and one record.
 const RESPONSE_BYTES_MAX: usize = 24 << 20;
 
-#[doc(hidden)]
 impl Replication {
     /// Unstable. Creates the gRPC service that serves the log of `engine` to the other members.
+    #[doc(hidden)]
     #[must_use]
     pub fn log_service(&self, engine: Arc<Engine>) -> LogServiceServer<impl LogService + use<>> {
         LogServiceServer::new(LogRpcHandler { context: self.context.clone(), engine })
@@ -31,6 +31,7 @@ impl Replication {
 
     /// Unstable. Returns a page of the `wanted` entries from a peer's log, and where that log starts for the origins
     /// whose next entry it lacks. Returns `None` if the peer is unreachable or runs an older release.
+    #[doc(hidden)]
     pub async fn read_peer_log(
         &self,
         peer: ReplicaId,

@@ -99,7 +99,7 @@ impl FeedConsumer {
 fn extract_attribute_write_events(event: &WatchEvent, changed: &Changed) -> Vec<FeedEvent> {
     let Some(at_ms) = event.at_ms else { return Vec::new() };
     if changed.attributes.iter().any(|change| !change.removed && change.value.is_none()) {
-        return vec![FeedEvent::ErasedWrite];
+        return vec![FeedEvent::ERASED_WRITE];
     }
     let numbers = changed
         .attributes

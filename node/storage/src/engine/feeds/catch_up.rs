@@ -48,9 +48,9 @@ type PlannedRun = (ConsecutiveLogEntries, u64);
 #[derive(Default)]
 struct ReadPlan(BTreeMap<u64, BTreeMap<(Partition, Origin), PlannedRun>>);
 
-#[doc(hidden)]
 impl Engine {
     /// Unstable. Reads the entries after a position in each partition. Stops after the block that exceeds `bytes_max`.
+    #[doc(hidden)]
     pub async fn read_unread_entries<'p>(
         &self,
         positions: impl IntoIterator<Item = (Partition, &'p VersionVector, &'p RetiredOrigins)>,
@@ -74,6 +74,7 @@ impl Engine {
 
     /// Unstable. Like [`Self::read_unread_entries`], for a reader at another replica. The skips list only the origins
     /// whose entries start later than wanted.
+    #[doc(hidden)]
     pub async fn read_wanted_entries(
         &self,
         wanted: &BTreeMap<Partition, WantedWrites>,
@@ -99,6 +100,7 @@ impl Engine {
     }
 
     /// Unstable. Returns whether the partition's version vector counts writes that this node never applied.
+    #[doc(hidden)]
     #[must_use]
     pub fn has_skipped_entries(&self, partition: Partition) -> bool {
         let cell = self.shared.partition_cell(partition);

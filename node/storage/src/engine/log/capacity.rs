@@ -84,22 +84,24 @@ impl Usage {
     }
 }
 
-#[doc(hidden)]
 impl Engine {
     /// Unstable. Lets the log exceed `log_disk_bytes_max` while disk space and memory are plentiful. Call this before
     /// starting the workers. Blocks on disk I/O.
+    #[doc(hidden)]
     pub fn allow_log_growth(&self) {
         self.shared.log_capacity.lock().may_grow = true;
         self.shared.update_log_limit();
     }
 
     /// Unstable. Returns the current size limit of the log on disk.
+    #[doc(hidden)]
     #[must_use]
     pub fn log_limit_bytes(&self) -> u64 {
         self.shared.log_capacity.lock().limit_bytes
     }
 
     /// Unstable. Returns how long the log keeps a write at the recent write rate. It is below the age limit.
+    #[doc(hidden)]
     #[must_use]
     pub fn log_retention_ms(&self) -> u64 {
         let now = self.shared.sample_log_rate();

@@ -17,12 +17,12 @@ use super::{Engine, EngineError};
 use crate::store::keys::RECORDS_UNCHANGED_KEY;
 use crate::store::{Batch, StoreError, Tree};
 
-#[doc(hidden)]
 impl Engine {
     /// Unstable. Starts purging outdated data at the given age. Call this once, before any write. Blocks on disk I/O.
     ///
     /// # Errors
     /// Fails if the disk fails.
+    #[doc(hidden)]
     pub fn start_purging(&self, age_ms_max: u64) -> Result<(), EngineError> {
         let shared = &self.shared;
         let limit = AgeLimit { ms: age_ms_max };
@@ -34,6 +34,7 @@ impl Engine {
 
     /// Unstable. Returns a time in milliseconds since the Unix epoch, or 0 if there is none yet. What this node had
     /// overwritten or removed before it is gone from its log and its database. Set-aside corrupt databases are not purged.
+    #[doc(hidden)]
     #[must_use]
     pub fn purged_until_ms(&self) -> u64 {
         let until_ms = self.shared.purged_until_ms.load(Ordering::Relaxed);
