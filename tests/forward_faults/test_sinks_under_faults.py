@@ -125,6 +125,9 @@ class Deployment:
         for _ in range(5 * LOG_BYTES // FILLER_BYTES):
             wait_until("a write has succeeded", fill, ignore=REQUEST_ERRORS)
         self.cluster.settle(TIMEOUT_S)
+        # A log exceeds its limit until the next checkpoint, and the feed needs only one replica that has the entries.
+        nodes = self.cluster.nodes
+        wait_until("all logs are truncated", lambda: all(it.metric("sojourn_log_bytes") <= LOG_BYTES for it in nodes))
 
     def wait_for_logouts(self, sink):
         logouts = self.workload.logouts
