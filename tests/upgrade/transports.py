@@ -34,7 +34,9 @@ def over_grpc(cluster):
 
     def send(node, method, request):
         try:
-            return client(node.grpc_port, node.process)(method, request, DEADLINE_S)
+            # While a node is down, a logout that waits for all regions takes its whole deadline.
+            deadline_s = 10 if "wait" in request else DEADLINE_S
+            return client(node.grpc_port, node.process)(method, request, deadline_s)
         except grpc.RpcError as error:
             if error.code() not in FINAL_CODES:
                 return None
