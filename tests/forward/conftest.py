@@ -1,4 +1,4 @@
-"""One node for the tests that need only a namespace of their own."""
+"""One node for the tests that need only a separate namespace."""
 
 import uuid
 

@@ -173,7 +173,7 @@ impl Watch {
                 let cursors = events_and_cursors.cursors.iter();
                 self.received_cursors_by_partition
                     .extend(cursors.map(|cursor| (cursor.partition, cursor.cursor.clone())));
-                // A partition's first cursor precedes all of its events, so the caller may save it at once.
+                // A partition's first cursor precedes all of its events, so the caller may save it immediately.
                 for cursor in &events_and_cursors.cursors {
                     self.delivered_cursors_by_partition
                         .entry(cursor.partition)

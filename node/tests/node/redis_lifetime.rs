@@ -56,7 +56,7 @@ async fn start_node_with_clock() -> (TestCluster, TestNode, RedisClient, Arc<Adv
     let engine = "[engine]\nsweep_interval_ms = 500\ndisk_timeout_ms = 3600000\n";
     let node = cluster.start_with_env(env, 0, &format!("{engine}{}", redis_listen_config(&address))).await;
     let mut redis = RedisClient::connect(&address).await;
-    // A login and a logout make the node write the markers for data formats 8 and 12 at once. Their own records then expire.
+    // A login and a logout make the node write the markers for data formats 8 and 12 immediately. Their own records then expire.
     assert_eq!(redis.run_inline(r#"SET sess:first '{"user":"eve"}' EX 60"#).await, "OK");
     assert_eq!(redis.run_inline("DEL sess:first").await, "1");
     test_clock.advance_days(250);

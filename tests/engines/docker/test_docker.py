@@ -290,7 +290,7 @@ def test_data_credentials_and_revocations_outlive_the_containers(host, http_port
 
 
 def test_forwarder_delivers_logouts_and_resumes(host, sandbox, stack, tmp_path):
-    """Starts and removes a cluster of its own."""
+    """Starts and removes a separate cluster."""
     sandbox.shell(f"ip address add {WEBHOOK_ADDRESS}/32 dev lo")
     webhook = stack.enter_context(SandboxWebhook(sandbox, tmp_path, WEBHOOK_ADDRESS))
     host.play("cd ~/work/deploy/compose; mv ~/secret .")

@@ -330,7 +330,7 @@ def test_purge_keeps_configuration_and_data(machines):
 
 
 def test_forwarder_delivers_logouts_and_resumes(sandbox, machines, stack, tmp_path):
-    """Uses a cluster of its own."""
+    """Uses a separate cluster."""
     machine = machines["events-1"]
     names = {"prod": "events", "eu-1 us-1 ap-1": machine.name, "eu-1": machine.name}
     unit = "sojourn-forward@logouts"

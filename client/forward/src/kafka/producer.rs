@@ -22,7 +22,7 @@ use crate::cloud_event::{CONTENT_TYPE, CloudEvent};
 use crate::runtime;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
-/// `rskafka` lets the leader wait 30 seconds for its replicas, and has no timeout of its own.
+/// `rskafka` lets the leader wait 30 seconds for its replicas, and has no client-side timeout.
 const PRODUCE_TIMEOUT: Duration = Duration::from_secs(35);
 /// By default, `rskafka` retries forever and reports nothing. This is enough to follow a new leader.
 const BACKOFF: BackoffConfig = BackoffConfig {

@@ -5,7 +5,7 @@ WITH matched AS MATERIALIZED (
          WHERE namespace = $1::text AND partition = ending.partition AND decode(key, 'hex') = decode(ending.key, 'hex')
              AND generation <= ending.generation AND ended_at IS NULL
          ORDER BY generation DESC LIMIT 1),
-        -- A Redis key that was created after its newest row had ended gets a row of its own.
+        -- A Redis key that was created after its newest row had ended gets a new row.
         (SELECT CASE WHEN ending.created_at > ended_at THEN NULL ELSE generation END FROM sojourn.sessions
          WHERE key = ending.key AND namespace = $1 AND generation <= ending.generation
          ORDER BY sessions.generation DESC LIMIT 1),
