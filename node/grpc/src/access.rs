@@ -61,6 +61,8 @@ with_role! {
     "/sojourn.directory.v1.DirectoryService/SetPolicy": directory::v1::SetPolicyRequest;
     "/sojourn.directory.v1.ErasureService/ErasePrincipal": directory::v1::ErasePrincipalRequest;
     "/sojourn.directory.v1.ErasureService/GetErasureReceipt": directory::v1::GetErasureReceiptRequest;
+    "/sojourn.directory.v1.AdoptionService/IssueLoginProof": directory::v1::IssueLoginProofRequest;
+    "/sojourn.directory.v1.AdoptionService/CheckPreviousSession": directory::v1::CheckPreviousSessionRequest;
     "/sojourn.feed.v1.FeedService/Watch": feed::v1::WatchRequest;
     "/sojourn.feed.v1.ExplainService/Explain": feed::v1::ExplainRequest;
     "/sojourn.token.v1.TokenService/Mint": token::v1::MintRequest;

@@ -15,6 +15,7 @@ use sojourn_proto::access::v1::access_service_server::AccessServiceServer;
 use sojourn_proto::cluster::v1::DiskKey;
 use sojourn_proto::cluster::v1::cluster_service_server::ClusterServiceServer;
 use sojourn_proto::cluster::v1::region_service_server::RegionServiceServer;
+use sojourn_proto::directory::v1::adoption_service_server::{self, AdoptionServiceServer};
 use sojourn_proto::directory::v1::directory_service_server::DirectoryServiceServer;
 use sojourn_proto::directory::v1::erasure_service_server::{self, ErasureServiceServer};
 use sojourn_proto::export::v1::backup_service_server::BackupServiceServer;
@@ -41,7 +42,7 @@ use super::access_service::AccessServiceImpl;
 use super::backup_service::BackupServiceImpl;
 use super::caller::mark_as_internal;
 use super::cluster_service::{ClusterServiceImpl, DiskAndIdKeyInfo};
-use super::directory::{DirectoryServiceImpl, ErasureServiceImpl};
+use super::directory::{AdoptionServiceImpl, DirectoryServiceImpl, ErasureServiceImpl};
 use super::explain::ExplainServiceImpl;
 use super::export_service::ExportServiceImpl;
 use super::feed_service::FeedServiceImpl;
@@ -67,7 +68,13 @@ pub const APPLICATION_SERVICES: [&str; 3] = [
 #[doc(hidden)]
 pub const HTTP_PORT_SERVICES: &[&str] = {
     let [sessions, directory, tokens] = APPLICATION_SERVICES;
-    &[sessions, directory, erasure_service_server::SERVICE_NAME, tokens]
+    &[
+        sessions,
+        directory,
+        erasure_service_server::SERVICE_NAME,
+        adoption_service_server::SERVICE_NAME,
+        tokens,
+    ]
 };
 
 /// The dependencies for constructing an `Api`.
@@ -280,6 +287,11 @@ impl GrpcApi {
             .add_service(InterceptedService::new(self.access_service(), mark_as_internal))
     }
 
+    fn adoption_service(&self) -> AdoptionServiceServer<AdoptionServiceImpl> {
+        AdoptionServiceServer::new(AdoptionServiceImpl { handler: self.handler.clone() })
+            .max_decoding_message_size(self.handler.message_bytes_max)
+    }
+
     fn erasure_service(&self) -> ErasureServiceServer<ErasureServiceImpl> {
         ErasureServiceServer::new(ErasureServiceImpl { handler: self.handler.clone() })
             .max_decoding_message_size(self.handler.message_bytes_max)
@@ -384,7 +396,11 @@ impl GrpcApi {
         })
         .max_decoding_message_size(bytes_max)
         .max_encoding_message_size(bytes_max);
-        Routes::new(sessions).add_service(directory).add_service(self.erasure_service()).add_service(tokens)
+        Routes::new(sessions)
+            .add_service(directory)
+            .add_service(self.erasure_service())
+            .add_service(self.adoption_service())
+            .add_service(tokens)
     }
 }
 

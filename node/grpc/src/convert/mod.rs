@@ -14,3 +14,4 @@ pub(super) use options::{
 pub(super) use read::{encode_get_response, encode_region_revocation_lag, encode_revocation_receipt};
 pub(super) use request::{DecodedRequest, decode_request, take_method_and_namespace};
 pub(super) use response::{encode_batch_reply, encode_reply, error_reply, match_read_or_other_response};
+pub(super) use write::decode_changes;

@@ -74,6 +74,7 @@ fn sample_requests() -> [Call; 7] {
             clamp_timeouts: true,
             open_ended: true,
             switched_at_ms: 3,
+            login_proof: "proof".into(),
             short_id: true,
         }),
         Call::Update(pb::UpdateRequest {

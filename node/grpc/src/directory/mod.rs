@@ -1,9 +1,11 @@
 //! The gRPC interface for principals' session lists, global logouts and namespace policies.
 
+mod adoption;
 mod erasure;
 mod policies;
 mod principals;
 mod service;
 
+pub(super) use adoption::AdoptionServiceImpl;
 pub(super) use erasure::ErasureServiceImpl;
 pub(super) use service::DirectoryServiceImpl;

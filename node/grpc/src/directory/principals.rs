@@ -3,12 +3,14 @@
 use bytes::Bytes;
 use sojourn_model::session::Key;
 use sojourn_proto::directory::v1 as pb;
-use sojourn_service::coordinator::{Deadline, ListedSession, OperationOutcome, PrincipalName, ReadOptions};
+use sojourn_service::coordinator::{
+    Deadline, ListedSession, OperationOutcome, PrincipalName, ReadOptions, RequestedSession,
+};
 use sojourn_service::service::RequestPermit;
 
 use crate::convert;
 use crate::handler::RequestHandler;
-use crate::status::Failure;
+use crate::status::{Failure, Reason};
 
 impl RequestHandler {
     pub(super) async fn list_sessions(
@@ -50,14 +52,14 @@ impl RequestHandler {
     ) -> Result<pb::EndAllSessionsResponse, Failure> {
         let principal_name = PrincipalName { namespace: &request.namespace, principal: &request.principal };
         principal_name.validate()?;
-        let kept_key = match &request.keep_session_id[..] {
+        let kept = match &request.keep_session_id[..] {
             "" => None,
             id => Some(self.find_session_exempt_from_logout(permit, &request, id, deadline).await?),
         };
         let options = convert::decode_write_options(request.options)?;
         let wait = convert::decode_revocation_wait_options(request.wait);
         let outcome =
-            self.coordinator.log_out_principal(principal_name, kept_key, options, wait, deadline).await?;
+            self.coordinator.log_out_principal(principal_name, kept, options, wait, deadline).await?;
         let mut response = pb::EndAllSessionsResponse {
             replica_id: self.replica_id(),
             receipt: Some(convert::encode_revocation_receipt(outcome.receipt)),
@@ -89,28 +91,43 @@ impl RequestHandler {
         Ok(pb::ReceiptResponse { receipt: Some(convert::encode_revocation_receipt(receipt)) })
     }
 
-    /// Returns the storage key of the session `id`, which the caller wants to keep while the user's other
-    /// sessions are logged out. Fails unless `id` belongs to a live session of that user.
+    /// Locates the session `id`, which the caller wants to keep while the user's other sessions are logged out. Fails
+    /// unless it is a live session of that user, or may still be in the application's previous store.
     async fn find_session_exempt_from_logout(
         &self,
         permit: &RequestPermit<'_>,
         request: &pb::EndAllSessionsRequest,
         id: &str,
         deadline: Deadline,
-    ) -> Result<Key, Failure> {
+    ) -> Result<RequestedSession, Failure> {
         let causal_token = request.options.as_ref().map(|options| options.causal_token.clone());
         let options =
             ReadOptions { causal_token: causal_token.unwrap_or_default(), ..ReadOptions::default() };
         let response = self
             .request_service
             .read_session_within_larger_request(permit, id.to_owned(), options, deadline)
-            .await?;
-        match response.outcome {
-            OperationOutcome::Read(read) if read.session.principal() == Some(&request.principal) => {
-                Ok(response.session_key)
+            .await;
+        let mut candidates =
+            self.request_service.list_possible_storage_keys_for_id(permit, id).await?.into_iter();
+        let kept = match response {
+            Ok(response) => match response.outcome {
+                OperationOutcome::Read(read) if read.session.principal() == Some(&request.principal) => {
+                    candidates.find(|it| it.key == response.session_key)
+                }
+                _ => None,
+            },
+            // The exemption applies only to this logout of this user, so it cannot revive a session.
+            Err(failure)
+                if request.keep_may_be_in_previous_store
+                    && matches!(failure.reason(), Reason::SessionNotFound | Reason::NotYet) =>
+            {
+                candidates.next()
             }
-            _ => Err(Failure::invalid_field("keep_session_id", "the ID of a live session of this principal")),
-        }
+            Err(failure) => return Err(failure),
+        };
+        kept.ok_or_else(|| {
+            Failure::invalid_field("keep_session_id", "the ID of a live session of this principal")
+        })
     }
 }
 

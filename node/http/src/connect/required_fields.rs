@@ -37,7 +37,9 @@ impl RequiredFields {
         if self.in_requests.contains(message.full_name()) {
             // Messages that travel in both directions, such as a login or a policy, may be sent empty.
             return !self.in_responses.contains(message.full_name())
-                && REQUEST_FIELDS.contains(&field.name());
+                && REQUEST_FIELDS.contains(&field.name())
+// An anonymous session needs a proof too.
+&& (message.name(), field.name()) != ("IssueLoginProofRequest", "principal");
         }
         // Responses include default values, and these nested messages are always set.
         !field.supports_presence()

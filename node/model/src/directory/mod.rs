@@ -6,6 +6,8 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 #[doc(hidden)]
+pub mod admission;
+#[doc(hidden)]
 pub mod decision;
 #[doc(hidden)]
 pub mod end_marker;

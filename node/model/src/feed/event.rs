@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::directory::admission::PREVIOUS_STORE;
 use crate::session::{
     AuthState, Dot, LiveSessionBody, Members, Register, Session, SessionFieldName, SessionState, Value,
 };
-use crate::step::adoption::PREVIOUS_STORE;
 
 /// A change feed event: what one write did to a session, and when.
 #[derive(Clone, PartialEq, Eq)]

@@ -6,16 +6,13 @@
 
 use super::{SessionCommandError, StepContext, WriteFormat, create_session};
 use crate::command::Create;
+use crate::directory::admission::{CREATOR_OF_UNKNOWN_AGE, LoginEvidence, PREVIOUS_STORE};
+use crate::directory::provider_logout::written_claims;
 use crate::session::hlc::timestamp_from_wall_ms;
-use crate::session::rename::IMPORTED_REPLICA_ID_MIN;
 use crate::session::{
-    AuthState, Dot, Origin, Register, ReplicaId, Session, SessionIdSecretHash, SessionLimits, SessionState,
-    Stamp, UndecodedSessionFieldCounts,
+    AuthState, Dot, Register, Session, SessionIdSecretHash, SessionLimits, SessionState, Stamp,
+    UndecodedSessionFieldCounts,
 };
-
-/// The writer of adopted content. It is in the range of other clusters, so no replica waits for its writes.
-pub(crate) const PREVIOUS_STORE: Origin =
-    Origin { replica: ReplicaId(IMPORTED_REPLICA_ID_MIN), incarnation: 1 };
 
 /// Unstable. Returns the state to merge for a session that the previous store had at `switched_at_ms`.
 ///
@@ -24,6 +21,7 @@ pub(crate) const PREVIOUS_STORE: Origin =
 #[doc(hidden)]
 pub fn build_adopted_session(
     create: &Create,
+    evidence: &LoginEvidence,
     switched_at_ms: u64,
     now_ms: u64,
     limits: &SessionLimits,
@@ -33,7 +31,7 @@ pub fn build_adopted_session(
     let created_ms = switched_at_ms.min(now_ms);
     let ctx = StepContext {
         dot: Dot { origin: PREVIOUS_STORE, seq: 1 },
-        // The content's age is unknown, so it precedes every other write and every OIDC logout.
+        // The content's age is unknown, so it precedes every other write.
         stamp: Stamp { hlc: 0, origin: PREVIOUS_STORE },
         now_ms: created_ms,
         shown: SessionIdSecretHash::FOR_UNROTATED_ID,
@@ -41,29 +39,44 @@ pub fn build_adopted_session(
         unread: UndecodedSessionFieldCounts::default(),
     };
     let mut session = create_session(None, create, &ctx, WriteFormat::V8)?.state;
-    session.birth.created.hlc = timestamp_from_wall_ms(created_ms);
+    let login_hlc = timestamp_from_wall_ms(evidence.not_before_ms.min(now_ms));
+    session.birth.created = match login_hlc {
+        0 => Stamp { hlc: timestamp_from_wall_ms(created_ms), origin: CREATOR_OF_UNKNOWN_AGE },
+        hlc => Stamp { hlc, origin: PREVIOUS_STORE },
+    };
     let SessionState::Live(body) = &mut session.root else { return Err(SessionCommandError::Revoked) };
     body.last_seen_ms = now_ms;
-    for register in body.attributes.values_mut() {
+    let claims: Vec<_> = written_claims(&create.changes).map(|(claim, _)| claim.attribute()).collect();
+    for (name, register) in &mut body.attributes {
         if let Some(value) = register.value() {
-            *register = write_by_content(value, [&[value.kind as u8][..], &value.bytes]);
+            // An OIDC logout compares its time with those of the login and the claims.
+            let hlc = if claims.contains(&&**name) { login_hlc } else { 0 };
+            *register = write_by_content(value, hlc, [&[value.kind as u8][..], &value.bytes]);
         }
     }
     if let Some(login) = body.auth.value() {
-        body.auth = write_login(login, created_ms);
+        // Clients default to the current time, with which an old login would pass for a recent one.
+        let auth_time_ms = if login.auth_time_ms < created_ms { login.auth_time_ms } else { 0 };
+        let login = AuthState { auth_time_ms, epoch_seen: evidence.seen_logouts.clone(), ..login.clone() };
+        body.auth = write_login(&login, login_hlc);
     }
     Ok(session)
 }
 
-fn write_login(login: &AuthState, created_ms: u64) -> Register<AuthState> {
-    // Clients default to the current time, with which an old login would pass for a recent one.
-    let auth_time_ms = if login.auth_time_ms < created_ms { login.auth_time_ms } else { 0 };
-    let login = AuthState { auth_time_ms, ..login.clone() };
-    let numbers = [auth_time_ms, login.level.into(), login.methods.len() as u64].map(u64::to_be_bytes);
+fn write_login(login: &AuthState, hlc: u64) -> Register<AuthState> {
+    let seen_logouts = login.epoch_seen.dots.iter();
+    let numbers: Vec<u8> = [login.auth_time_ms, login.level.into(), login.methods.len() as u64]
+        .into_iter()
+        .chain(
+            seen_logouts.flat_map(|(origin, seq)| [origin.replica.0.into(), origin.incarnation.into(), *seq]),
+        )
+        .flat_map(u64::to_be_bytes)
+        .collect();
     let names = login.methods.iter().chain(&login.roles).map(|name| name.as_bytes());
     write_by_content(
-        &login,
-        [numbers.as_flattened(), login.principal.as_bytes(), &login.csrf_secret].into_iter().chain(names),
+        login,
+        hlc,
+        [&numbers[..], login.principal.as_bytes(), &login.csrf_secret].into_iter().chain(names),
     )
 }
 
@@ -71,16 +84,21 @@ fn write_login(login: &AuthState, created_ms: u64) -> Register<AuthState> {
 /// never agree on one.
 fn write_by_content<'a, T: Clone + PartialEq>(
     value: &T,
+    hlc: u64,
     parts: impl IntoIterator<Item = &'a [u8]>,
 ) -> Register<T> {
     let mut hasher = blake3::Hasher::new();
     for part in parts {
         hasher.update(&(part.len() as u64).to_be_bytes()).update(part);
     }
+    // Without a proof, the ID must equal the one that older nodes choose.
+    if hlc != 0 {
+        hasher.update(&hlc.to_be_bytes());
+    }
     let mut hash = [0; 8];
     hasher.finalize_xof().fill(&mut hash[1..]);
     let dot = Dot { origin: PREVIOUS_STORE, seq: u64::from_be_bytes(hash).max(1) };
-    Register::default().write(dot, 0, Some(value.clone()))
+    Register::default().write(dot, hlc, Some(value.clone()))
 }
 
 #[cfg(test)]
@@ -101,6 +119,10 @@ mod tests {
     }
 
     fn adopt(user: &str, cart: u8, delay_ms: u64) -> Session {
+        adopt_with(&LoginEvidence::default(), user, cart, delay_ms)
+    }
+
+    fn adopt_with(evidence: &LoginEvidence, user: &str, cart: u8, delay_ms: u64) -> Session {
         let now_ms = SWITCH_MS + delay_ms;
         let login = AuthState { principal: user.into(), auth_time_ms: now_ms, ..AuthState::default() };
         let changes =
@@ -112,7 +134,7 @@ mod tests {
             changes,
         };
         round_trip_fragment(
-            &build_adopted_session(&create, SWITCH_MS, now_ms, &SessionLimits::default()).unwrap(),
+            &build_adopted_session(&create, evidence, SWITCH_MS, now_ms, &SessionLimits::default()).unwrap(),
         )
     }
 
@@ -146,6 +168,15 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn adoptions_with_different_proofs_converge(proofs in [(0..3_u64, 1..3_u64), (0..3_u64, 1..3_u64)]) {
+            let [first, second] = proofs.map(|(time, seq)| {
+                let evidence = LoginEvidence { not_before_ms: time * SWITCH_MS / 2, seen_logouts: dot(2, seq).into() };
+                adopt_with(&evidence, "ada", 1, 0)
+            });
+            prop_assert_eq!(merged(first.clone(), &second), merged(second, &first));
+        }
+
         #[test]
         fn adoptions_converge_and_lose_to_updates(first: u8, second: u8, updated: u8) {
             let early = adopt("ada", first, 0);

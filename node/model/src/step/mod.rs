@@ -466,7 +466,7 @@ fn apply_set_change(
     }
 }
 
-pub(crate) mod adoption;
+mod adoption;
 pub(crate) mod error;
 mod identity;
 mod import;

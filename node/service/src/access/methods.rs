@@ -108,6 +108,8 @@ const GRPC_METHODS: &[(&str, Option<Role>, RequestPriority)] = &[
     ("/sojourn.directory.v1.DirectoryService/ListPolicies", None, Normal),
     ("/sojourn.directory.v1.ErasureService/ErasePrincipal", Some(Role::App), Logout),
     ("/sojourn.directory.v1.ErasureService/GetErasureReceipt", Some(Role::Read), Normal),
+    ("/sojourn.directory.v1.AdoptionService/IssueLoginProof", Some(Role::App), Normal),
+    ("/sojourn.directory.v1.AdoptionService/CheckPreviousSession", Some(Role::App), Normal),
     ("/sojourn.feed.v1.FeedService/Watch", Some(Role::Watch), Normal),
     ("/sojourn.feed.v1.ExplainService/Explain", Some(Role::Watch), Normal),
     ("/sojourn.export.v1.ExportService/Export", Some(Role::Export), Normal),

@@ -1,10 +1,11 @@
-//! Adopts a session from the store that an application used before Sojourn.
+//! Checks or adopts a session from the store that an application used before Sojourn.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_model::command::Command;
+use sojourn_model::command::{Changes, Command, Create};
+use sojourn_model::directory::admission::LoginEvidence;
 use sojourn_model::session::{Key, ReplicaId, SessionView};
 use sojourn_model::step::{SessionCommandError, build_adopted_session};
 use sojourn_replication::ReplicationStatusByRegion;
@@ -21,25 +22,65 @@ use super::{
 /// By then, no replica's cached miss is older than the adoption.
 const REPLICATION_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// A request to adopt a session.
+#[derive(Clone, Copy)]
+pub(crate) struct Adoption<'a> {
+    pub(crate) namespace: &'a str,
+    pub(crate) request: &'a CreateSessionRequest,
+    pub(crate) switched_at_ms: u64,
+    pub(crate) evidence: &'a LoginEvidence,
+}
+
 impl RequestCoordinator {
+    /// Fails if a session with this content would be invalid once stored. Like a read, it makes such an ending final.
+    pub(crate) async fn check_outside_session(
+        &self,
+        namespace: &str,
+        key: Key,
+        content: Changes,
+        evidence: &LoginEvidence,
+    ) -> Result<(), Failure> {
+        let now_ms = self.engine.trusted_wall_ms()?;
+        let record = self.build_stand_in(namespace, content, evidence, now_ms)?;
+        self.find_denial_reason(key, &record, now_ms)
+            .await?
+            .map_or(Ok(()), |denial| Err(denial.to_failure(now_ms)))
+    }
+
+    /// Returns a record by which the validity check can judge a session that is stored elsewhere.
+    fn build_stand_in(
+        &self,
+        namespace: &str,
+        changes: Changes,
+        evidence: &LoginEvidence,
+        now_ms: u64,
+    ) -> Result<Bytes, Failure> {
+        let limits = &self.session_limits;
+        let create = Create {
+            namespace: namespace.into(),
+            idle_timeout_ms: limits.idle_timeout_ms_max,
+            absolute_timeout_ms: limits.absolute_timeout_ms_max,
+            changes,
+        };
+        Ok(build_adopted_session(&create, evidence, now_ms, now_ms, limits)?.encode())
+    }
+
     /// Stores the session unless a reachable replica has it, live or ended, and then reads it. `candidates` are the
     /// session's possible keys while the ID key is being rotated, and `target` is the one for a new record.
     pub(crate) async fn adopt_session(
         &self,
-        namespace: &str,
+        adoption: Adoption<'_>,
         target: RequestedSession,
         candidates: &[RequestedSession],
-        request: &CreateSessionRequest,
-        switched_at_ms: u64,
         deadline: Deadline,
     ) -> Result<(Key, WriteResult), Failure> {
         let existing = self.find_existing_record(candidates, deadline.fraction(2, &*self.env.clock)).await?;
         if existing.is_none() {
-            self.store_adopted_session(namespace, target, request, switched_at_ms, deadline).await?;
+            self.store_adopted_session(adoption, target, deadline).await?;
         }
         let target_session = existing.unwrap_or(target);
         let operation = &SessionOperation::Read(ReadOptions::default());
-        let context = RequestContext { namespace, target_session, operation };
+        let context = RequestContext { namespace: adoption.namespace, target_session, operation };
         let OperationOutcome::Read(read) =
             self.resume_request(context, WaitReason::AdmissionControl, deadline).await?
         else {
@@ -96,18 +137,22 @@ impl RequestCoordinator {
     /// Writes the session, or its tombstone if a logout covers it.
     async fn store_adopted_session(
         &self,
-        namespace: &str,
+        adoption: Adoption<'_>,
         target: RequestedSession,
-        request: &CreateSessionRequest,
-        switched_at_ms: u64,
         deadline: Deadline,
     ) -> Result<(), Failure> {
+        let Adoption { namespace, request, switched_at_ms, evidence } = adoption;
         check_device_name(&request.changes.device)?;
         let effective = self.load_effective_policy(namespace).await?;
         let limits = &effective.session_limits;
         let now_ms = self.engine.trusted_wall_ms()?;
-        let session =
-            build_adopted_session(&request.to_command(namespace, limits), switched_at_ms, now_ms, limits)?;
+        let session = build_adopted_session(
+            &request.to_command(namespace, limits),
+            evidence,
+            switched_at_ms,
+            now_ms,
+            limits,
+        )?;
         if session.birth.absolute_deadline_ms <= now_ms {
             return Err(Failure::not_found()
                 .with_metadata("adoption_ended_at_ms", session.birth.absolute_deadline_ms));
@@ -156,7 +201,7 @@ impl RequestCoordinator {
             check_principal(principal)?;
         }
         let listing = SessionListEntryId::new(view.namespace(), principal, key);
-        // Unlike a new login, the session does not record the user's earlier logouts, so each of them ends it.
+        // Unlike a new login, the session records only the logouts that its proof covers.
         self.add_to_session_list(&listing, device, view.absolute_deadline_ms(), deadline).await?;
         self.index_stored_claims(key, view, deadline).await
     }

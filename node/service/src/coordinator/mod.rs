@@ -62,6 +62,7 @@ pub(crate) use self::endings::RedisLoginId;
 #[doc(hidden)]
 pub use self::endings::is_reason_of_indirect_logout;
 pub(crate) use admission::RequestPriority;
+pub(crate) use adoption::Adoption;
 pub use attempt::{AttemptError, AttemptResult, WaitReason};
 pub use causal_token::CausalToken;
 pub use commit::ResolvedWriteOptions;

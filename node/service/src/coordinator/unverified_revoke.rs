@@ -1,18 +1,22 @@
-//! Revokes a session whose ID only unreachable replicas could verify.
+//! Revokes a session whose ID no reachable replica can verify.
 //!
-//! Rejecting the logout would leave the session alive for when those replicas return. Accepting it allows no more than
-//! a lagging replica does: the client must know one of the session's IDs, although it may be a replaced one.
+//! Without a tombstone, the session would be alive when a replica returns, or when it is adopted or restored. Writing one
+//! allows no more than a lagging replica does: the client must know one of the session's IDs, if only a replaced one.
 
-use sojourn_base::status::{Failure, Reason, UNREACHABLE_REGIONS_METADATA_KEY};
+use sojourn_base::status::{
+    Failure, ID_RESERVED_UNTIL_MS_METADATA_KEY, Reason, UNREACHABLE_REGIONS_METADATA_KEY,
+};
 use sojourn_model::session::hlc::timestamp_from_wall_ms;
+use sojourn_model::session::limits::SESSION_TIMEOUT_MS_CEILING;
 use sojourn_model::session::{
-    CreationMetadata, RedisKeyGeneration, Session, SessionIdStatus, SessionView, Stamp,
+    CreationMetadata, Key, RedisKeyGeneration, Session, SessionIdStatus, SessionView, Stamp,
 };
 use sojourn_model::step::SessionCommandError;
 use sojourn_storage::engine::EngineError;
 
 use super::{
-    Deadline, PrincipalName, RequestContext, RequestCoordinator, ResolvedWriteOptions, RevokeSessionRequest,
+    Deadline, PrincipalName, RequestContext, RequestCoordinator, RequestedSession, ResolvedWriteOptions,
+    RevokeSessionRequest,
 };
 
 /// Returns whether a request failed for lack of a record that other replicas may have.
@@ -60,11 +64,43 @@ impl RequestCoordinator {
             }
             Err(error) => return Err(error.into()),
         };
+        self.write_requested_tombstone(key, &session, request, deadline).await
+    }
+
+    /// Remembers the logout of a session that no replica has, and returns the error to report. `candidates` are its
+    /// possible keys while the ID key is being rotated.
+    pub(crate) async fn revoke_unknown_session(
+        &self,
+        namespace: &str,
+        candidates: &[RequestedSession],
+        request: &RevokeSessionRequest,
+        deadline: Deadline,
+    ) -> Result<Failure, Failure> {
+        for candidate in candidates {
+            // The session exists, so the ID is wrong.
+            if self.engine.read(candidate.key).await?.is_some() {
+                return Ok(Failure::not_found());
+            }
+        }
+        let session = self.placeholder_session(namespace)?;
+        for candidate in candidates {
+            self.write_requested_tombstone(candidate.key, &session, request, deadline).await?;
+        }
+        Ok(Failure::not_found().with_metadata(ID_RESERVED_UNTIL_MS_METADATA_KEY, session.retained_until_ms()))
+    }
+
+    async fn write_requested_tombstone(
+        &self,
+        key: Key,
+        session: &Session,
+        request: &RevokeSessionRequest,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
         let mut options =
             ResolvedWriteOptions { needs_revocation_receipt: true, ..ResolvedWriteOptions::default() };
         options.client_options.durability =
-            self.resolve_write_options(context.namespace, request.options.clone()).await?.durability;
-        self.merge_tombstone(key, &session, &request.reason, options, deadline).await
+            self.resolve_write_options(&session.birth.namespace, request.options.clone()).await?.durability;
+        self.merge_tombstone(key, session, &request.reason, options, deadline).await
     }
 
     /// Returns an empty session that outlives the real one. A merge keeps the lower of each time, which is the real one's.
@@ -73,14 +109,13 @@ impl RequestCoordinator {
             hlc: timestamp_from_wall_ms(self.engine.trusted_wall_ms()?),
             origin: self.engine.origin(),
         };
-        let limits = &self.session_limits;
         Ok(Session::new(CreationMetadata {
             namespace: namespace.into(),
             created,
             absolute_deadline_ms: self
                 .logout_cutoff_ms(created.wall_ms())
-                .saturating_add(limits.absolute_timeout_ms_max),
-            idle_timeout_ms: limits.idle_timeout_ms_max,
+                .saturating_add(SESSION_TIMEOUT_MS_CEILING),
+            idle_timeout_ms: self.session_limits.idle_timeout_ms_max,
             redis_key_generation: RedisKeyGeneration::NONE,
             redis_after_delete_rule_code: 0,
         }))

@@ -10,7 +10,7 @@ use sojourn_model::session::{
     SessionValidity, SessionView,
 };
 
-use super::endings::{Ending, PendingEnding, SESSION_LIMIT_REASON, reason_for_cause};
+use super::endings::{CheckedSession, Ending, PendingEnding, SESSION_LIMIT_REASON, reason_for_cause};
 use super::principals::EffectivePolicy;
 use super::progress::LoadedRecords;
 use super::{
@@ -29,6 +29,15 @@ pub(super) enum AccessKind {
     InspectWithoutSessionId,
     /// Like `InspectWithoutSessionId`, but for an entry of a session list, whose reader enforces the session limit.
     Listed,
+}
+
+impl AccessKind {
+    fn presented_id(self) -> Option<SessionIdSecretHash> {
+        match self {
+            Self::Read(id) | Self::Write(id) => Some(id),
+            Self::InspectWithoutSessionId | Self::Listed => None,
+        }
+    }
 }
 
 /// Stands for whichever ID is current, in a read by session key. No client can find an ID with this hash.
@@ -145,7 +154,8 @@ impl RequestCoordinator {
                 Ok(is_presented_id_replaced) => is_presented_id_replaced,
                 Err(denial) => return Ok(Err(denial)),
             };
-        if let Some(ending) = self.try_find_logout(view, key, auth.as_ref(), effective, now_ms, loaded)? {
+        let session = CheckedSession { view, key, auth: auth.as_ref(), presented_id: access.presented_id() };
+        if let Some(ending) = self.try_find_logout(session, effective, now_ms, loaded)? {
             return ending.try_report(key, view, loaded).map(Err);
         }
         // This is a `FLUSHDB`, which leaves no tombstones, or a namespace logout in data format 7.
@@ -256,7 +266,7 @@ pub(super) fn check_presented_id(
     access: AccessKind,
     check_id: impl FnOnce(&SessionIdSecretHash) -> SessionIdStatus,
 ) -> Result<bool, DenialReason> {
-    let (AccessKind::Read(presented) | AccessKind::Write(presented)) = access else { return Ok(false) };
+    let Some(presented) = access.presented_id() else { return Ok(false) };
     match check_id(&presented) {
         SessionIdStatus::Current => Ok(false),
         SessionIdStatus::Alias => Ok(true),

@@ -2,13 +2,10 @@
 
 use sojourn_base::status::Failure;
 use sojourn_model::session::ReplicaId;
-use sojourn_replication::RemoteSessionLookupClient;
 
 use super::dispatch::RoutedRequest;
-use super::{RequestSource, SessionRequestService, SessionResponse, ids};
-use crate::coordinator::{
-    CreateSessionRequest, Deadline, OperationOutcome, PartitionLocation, RequestedSession, check_namespace,
-};
+use super::{RequestSource, SessionRequestService, ids};
+use crate::coordinator::{CreateSessionRequest, PartitionLocation, RequestedSession, check_namespace};
 
 /// The maximum number of session IDs to generate in search of one that maps to a local partition. After that,
 /// the request is forwarded. Without a limit, the search would never end if this node lost its last
@@ -46,6 +43,8 @@ impl SessionRequestService {
             }
             // An older node would ignore the field in a forwarded request, and create a new login.
             self.coordinator.require_format_10("adopting a session")?;
+        } else if !id_options.login_proof.is_empty() {
+            return Err(Failure::invalid_field("login_proof", "empty unless switched_at_ms is set"));
         }
         if create.is_new_id {
             let remote = || CreateRoute::Remote(self.coordinator.router.other_serving_nodes());
@@ -58,32 +57,6 @@ impl SessionRequestService {
         Ok(match self.coordinator.locate_partition(target.partition) {
             PartitionLocation::Here => CreateRoute::Local(adopted_id.to_owned(), target),
             PartitionLocation::There(replicas) => CreateRoute::Remote(replicas),
-        })
-    }
-
-    /// Adopts a session from the application's previous store, on a node that serves its partition.
-    pub(super) async fn adopt_session(
-        &self,
-        route: RoutedRequest<'_>,
-        target: RequestedSession,
-        create: &CreateSessionRequest,
-        deadline: Deadline,
-    ) -> Result<SessionResponse, Failure> {
-        let RoutedRequest { namespace, session_id, id_options, .. } = route;
-        let candidates = self.list_storage_keys_to_try(namespace, session_id).await?;
-        let (session_key, result) = self
-            .coordinator
-            .adopt_session(namespace, target, &candidates, create, id_options.switched_at_ms, deadline)
-            .await?;
-        let reachable = RemoteSessionLookupClient::round_trips(&*self.replication);
-        self.coordinator
-            .wait_for_adoption_to_replicate(&result, |it| reachable.contains_key(it), deadline)
-            .await?;
-        Ok(SessionResponse {
-            outcome: OperationOutcome::Created(result),
-            session_key,
-            replica_id: self.replica_id(),
-            new_session_id: session_id.to_owned(),
         })
     }
 

@@ -18,7 +18,7 @@ pub(super) struct RoutedRequest<'a> {
     pub(super) namespace: &'a str,
     pub(super) session_id: &'a str,
     pub(super) source: RequestSource,
-    pub(super) id_options: IdOptions,
+    pub(super) id_options: &'a IdOptions,
 }
 
 impl SessionRequestService {
@@ -73,7 +73,7 @@ impl SessionRequestService {
         };
         // An older node would reject a short secret.
         id_options.is_short = id_options.is_short && self.coordinator.select_format_10();
-        let route = RoutedRequest { namespace, session_id, source: *source, id_options };
+        let route = RoutedRequest { namespace, session_id, source: *source, id_options: &id_options };
         let router = &self.coordinator.router;
         let mut new_session = None;
         let (partition, location) = match operation {
@@ -144,7 +144,7 @@ impl SessionRequestService {
             _ => false,
         };
         let mut result = None;
-        for target in targets {
+        for &target in &targets {
             match self.run_operation_at_most_once(route, target, operation, deadline).await {
                 // The lookup covered only this session key. Other nodes may store the session under the key
                 // from another secret.
@@ -154,6 +154,15 @@ impl SessionRequestService {
                 Ok(response) if needs_every_key => result = Some(Ok(response)),
                 response => return response,
             }
+        }
+        if let (Some(Err(_)), SessionOperation::Revoke(revoke)) = (&result, &*operation) {
+            return Err(Box::pin(self.coordinator.revoke_unknown_session(
+                route.namespace,
+                &targets,
+                revoke,
+                deadline,
+            ))
+            .await?);
         }
         result.unwrap_or_else(|| Err(Failure::not_found()))
     }

@@ -4,11 +4,12 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 
 /// Unstable. Where the ID that a request issues comes from, and how long it is.
 #[doc(hidden)]
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct IdOptions {
     pub(super) is_short: bool,
     /// If not 0, the session is adopted from a store that the application used until then.
     pub(super) switched_at_ms: u64,
+    pub(super) login_proof: Box<str>,
 }
 
 impl IdOptions {
@@ -16,19 +17,24 @@ impl IdOptions {
     #[must_use]
     pub fn from_call(call: &Call) -> Self {
         match call {
-            Call::Create(create) => Self { is_short: create.short_id, switched_at_ms: create.switched_at_ms },
-            Call::Rotate(rotate) => Self { is_short: rotate.short_id, switched_at_ms: 0 },
+            Call::Create(create) => Self {
+                is_short: create.short_id,
+                switched_at_ms: create.switched_at_ms,
+                login_proof: create.login_proof.as_str().into(),
+            },
+            Call::Rotate(rotate) => Self { is_short: rotate.short_id, ..Self::default() },
             _ => Self::default(),
         }
     }
 
     /// Returns `call` with these options, for forwarding.
     #[must_use]
-    pub fn add_to(self, mut call: Call) -> Call {
+    pub fn add_to(&self, mut call: Call) -> Call {
         match &mut call {
             Call::Create(create) => {
                 create.short_id = self.is_short;
                 create.switched_at_ms = self.switched_at_ms;
+                create.login_proof = self.login_proof.to_string();
             }
             Call::Rotate(rotate) => rotate.short_id = self.is_short,
             _ => {}

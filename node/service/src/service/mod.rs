@@ -23,6 +23,7 @@ mod ids;
 pub mod keys;
 mod metrics;
 mod permit;
+mod previous_store;
 mod protobuf;
 mod record_counts;
 mod request;

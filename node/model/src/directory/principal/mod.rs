@@ -467,6 +467,7 @@ fn build_set_changes<const N: usize>(changes: [(&str, Vec<Bytes>, Vec<Bytes>); N
 }
 
 mod imported;
+mod kept_id;
 #[cfg(test)]
 mod tests;
 mod upkeep;

@@ -20,6 +20,7 @@ use sojourn_model::session::identity::LOGIN_CONFLICT_REASON;
 use sojourn_model::session::{Key, SessionView};
 
 pub(crate) use self::renamed_keys::RedisLoginId;
+pub(super) use self::rules::CheckedSession;
 use super::principals::PrincipalName;
 use super::progress::{LoadedRecords, WaitResult};
 use super::{AttemptError, AttemptResult, Deadline, DenialReason, RequestCoordinator, WaitReason};
@@ -37,6 +38,8 @@ pub(super) enum Ending {
     /// An end marker with this reason names the session.
     Marker(Arc<str>),
     Principal(SessionEndCause),
+    /// A global logout has ended only the presented ID, so the session gets no tombstone.
+    AnotherIdWasKept,
 }
 
 impl Ending {
@@ -47,6 +50,7 @@ impl Ending {
             Self::PolicyTimeout => POLICY_TIMEOUT_REASON,
             Self::ProviderLogout => PROVIDER_LOGOUT_REASON,
             Self::Marker(reason) => reason,
+            Self::AnotherIdWasKept => GLOBAL_LOGOUT_REASON,
             Self::Principal(cause) => reason_for_cause(cause),
         }
     }
@@ -75,6 +79,9 @@ impl Ending {
         view: &SessionView<'_>,
         loaded: &LoadedRecords,
     ) -> AttemptResult<DenialReason> {
+        if self == Self::AnotherIdWasKept {
+            return Ok(DenialReason::for_replaced_id(view.rotations()));
+        }
         // A node without partitions can write nothing, so it leaves the tombstone to the replicas.
         if !loaded.ignores_local_copies {
             let step = || Step::Tombstone { key, record: view.record().clone(), ending: self.clone() };

@@ -1,33 +1,43 @@
 //! Finds the logout, limit or policy that has ended a session whose record is still live.
 
+use sojourn_model::directory::admission::earliest_creation_ms;
 use sojourn_model::directory::period::PRINCIPAL_RECORD_TIME_BUCKET_MS;
-use sojourn_model::session::{AuthStateView, Key, RedisKeyGeneration, SessionView};
+use sojourn_model::session::{AuthStateView, Key, RedisKeyGeneration, SessionIdSecretHash, SessionView};
 
 use super::{Ending, SESSION_LIMIT_REASON, Step};
 use crate::coordinator::principals::{EffectivePolicy, PrincipalDataToLoad};
 use crate::coordinator::progress::LoadedRecords;
 use crate::coordinator::{AttemptResult, RequestCoordinator};
 
+/// The session for which a logout is sought.
+#[derive(Clone, Copy)]
+pub(in crate::coordinator) struct CheckedSession<'a, 'r> {
+    pub(in crate::coordinator) view: &'a SessionView<'r>,
+    pub(in crate::coordinator) key: Key,
+    pub(in crate::coordinator) auth: Option<&'a AuthStateView<'r>>,
+    /// `None` for an access by session key.
+    pub(in crate::coordinator) presented_id: Option<SessionIdSecretHash>,
+}
+
 impl RequestCoordinator {
     /// Returns the logout that has ended a session, if any.
     #[inline(always)]
     pub(in crate::coordinator) fn try_find_logout(
         &self,
-        view: &SessionView<'_>,
-        key: Key,
-        auth: Option<&AuthStateView<'_>>,
+        session: CheckedSession<'_, '_>,
         effective: &EffectivePolicy,
         now_ms: u64,
         loaded: &LoadedRecords,
     ) -> AttemptResult<Option<Ending>> {
+        let CheckedSession { view, auth, .. } = session;
         if self.began_before(view, auth, effective.history.logged_out_before_ms)?
             && !sojourn_model::injected_bug!(NamespaceEndIsNotJudged)
         {
             return Ok(Some(Ending::NamespaceLogout));
         }
-        match self.try_find_logout_as_of(view, key, auth, effective, now_ms, loaded)? {
+        match self.try_find_logout_as_of(session, effective, now_ms, loaded)? {
             None if self.may_predate_expired_logout(view, now_ms) => {
-                self.try_find_expired_logout(view, key, auth, effective, now_ms, loaded)
+                self.try_find_expired_logout(session, effective, now_ms, loaded)
             }
             ending => Ok(ending),
         }
@@ -44,17 +54,16 @@ impl RequestCoordinator {
     #[cold]
     fn try_find_expired_logout(
         &self,
-        view: &SessionView<'_>,
-        key: Key,
-        auth: Option<&AuthStateView<'_>>,
+        session: CheckedSession<'_, '_>,
         effective: &EffectivePolicy,
         now_ms: u64,
         loaded: &LoadedRecords,
     ) -> AttemptResult<Option<Ending>> {
+        let view = session.view;
         let login_ms = SessionView::open(view.record(), &self.decode_limits)?.login_written_at_ms()?;
         let mut check_ms = login_ms.max(view.created().wall_ms());
         while check_ms < now_ms {
-            if let Some(ending) = self.try_find_logout_as_of(view, key, auth, effective, check_ms, loaded)? {
+            if let Some(ending) = self.try_find_logout_as_of(session, effective, check_ms, loaded)? {
                 return Ok(Some(ending));
             }
             check_ms += PRINCIPAL_RECORD_TIME_BUCKET_MS;
@@ -66,13 +75,12 @@ impl RequestCoordinator {
     #[inline(always)]
     fn try_find_logout_as_of(
         &self,
-        view: &SessionView<'_>,
-        key: Key,
-        auth: Option<&AuthStateView<'_>>,
+        session: CheckedSession<'_, '_>,
         effective: &EffectivePolicy,
         now_ms: u64,
         loaded: &LoadedRecords,
     ) -> AttemptResult<Option<Ending>> {
+        let CheckedSession { view, key, auth, presented_id } = session;
         let has_provider_logouts = effective.policy.has_provider_logouts;
         let records = &self.principals_and_policies;
         // A session that has ever had a login keeps at least an empty one, so other records need no search.
@@ -86,14 +94,24 @@ impl RequestCoordinator {
         }
         let Some(auth) = auth.filter(|auth| !auth.principal.is_empty()) else { return Ok(None) };
         let locator = records.principal_record_locator(view.namespace(), auth.principal);
-        match records.try_find_logout(locator, key, &auth.seen_global_logouts, now_ms, loaded)? {
-            Some(cause) => Ok(Some(Ending::Principal(cause))),
+        let seen = &auth.seen_global_logouts;
+        let ending = records.try_find_logout(locator, now_ms, loaded, |logouts| {
+            Ok(match (logouts.end_cause_from_logouts_seen_at_login(&key, seen, 0, now_ms), presented_id) {
+                (Some(cause), _) => Some(Ending::Principal(cause)),
+                (None, Some(id)) => {
+                    logouts.has_kept_another_id(key, view, id, seen)?.then_some(Ending::AnotherIdWasKept)
+                }
+                (None, None) => None,
+            })
+        })?;
+        match ending {
+            Some(ending) => Ok(Some(ending)),
             None => self.try_find_logout_under_other_name(view, auth, loaded),
         }
     }
 
-    /// Returns whether a session is older than `cutoff_ms`. A renamed or compacted Redis key is created with the login of
-    /// its predecessor, and is as old as that.
+    /// Returns whether a session is older than `cutoff_ms`. A renamed, compacted or imported Redis key is created with the
+    /// login of its predecessor, and is as old as that.
     #[inline(always)]
     fn began_before(
         &self,
@@ -105,7 +123,7 @@ impl RequestCoordinator {
         let has_older_login = auth.is_some_and(|auth| (1..cutoff_ms).contains(&auth.auth_time_ms))
             && view.redis_key_generation() != RedisKeyGeneration::NONE
             && SessionView::open(view.record(), &self.decode_limits)?.login_written_at_ms()? == created_ms;
-        Ok(created_ms < cutoff_ms || has_older_login)
+        Ok(earliest_creation_ms(view) < cutoff_ms || has_older_login)
     }
 
     /// Returns the eviction of a session that exceeds its principal's limit, if it does.

@@ -19,8 +19,8 @@ use super::{PrincipalDataToLoad, PrincipalName, SessionListEntryId};
 use crate::coordinator::endings::GLOBAL_LOGOUT_REASON;
 use crate::coordinator::receipt::RegionsToConfirmRevocation;
 use crate::coordinator::{
-    Deadline, DenialReason, LiveSession, RequestCoordinator, ResolvedWriteOptions, RevocationReceipt,
-    RevocationWaitOptions, TokenSubject, WriteOptions, check_revocation_reason,
+    Deadline, DenialReason, LiveSession, RequestCoordinator, RequestedSession, ResolvedWriteOptions,
+    RevocationReceipt, RevocationWaitOptions, TokenSubject, WriteOptions, check_revocation_reason,
 };
 
 /// How long a global logout waits for a node of its region that does not respond.
@@ -168,15 +168,16 @@ impl RequestCoordinator {
         wait: RevocationWaitOptions,
         deadline: Deadline,
     ) -> Result<RevocationReceipt, Failure> {
-        Ok(self.log_out_principal(name, exempt_session, options, wait, deadline).await?.receipt)
+        let kept = exempt_session.map(|key| self.session_target_from_key(key));
+        Ok(self.log_out_principal(name, kept, options, wait, deadline).await?.receipt)
     }
 
-    /// Like [`Self::revoke_all_sessions`], but also reports how many sessions have ended.
+    /// Like [`Self::revoke_all_sessions`], but keeps only one ID of a session, and reports how many sessions have ended.
     #[doc(hidden)]
     pub async fn log_out_principal(
         &self,
         name: PrincipalName<'_>,
-        exempt_session: Option<Key>,
+        kept: Option<RequestedSession>,
         options: WriteOptions,
         wait: RevocationWaitOptions,
         deadline: Deadline,
@@ -189,6 +190,7 @@ impl RequestCoordinator {
         let earlier = self.load_principal(list, PrincipalDataToLoad::Logouts).await.unwrap_or_default();
         let listed = self.load_principal(list, PrincipalDataToLoad::SessionList).await.unwrap_or_default();
         let known = Principal::merge_all([&*earlier, &*listed]);
+        let exempt_session = kept.map(|it| it.key);
         let replaces_earlier = match exempt_session {
             Some(key) => {
                 self.is_live_by_key(key, deadline.fraction(4, &*self.env.clock)).await.unwrap_or(false)
@@ -196,7 +198,10 @@ impl RequestCoordinator {
             None => true,
         };
         let logout_id = self.env.rng.with(|rng| rng.random());
-        let changes = known.add_global_logout(logout_id, exempt_session.as_ref(), replaces_earlier);
+        let mut changes = known.add_global_logout(logout_id, exempt_session.as_ref(), replaces_earlier);
+        if let Some(kept) = kept {
+            Principal::limit_exemption_to_id(&mut changes, logout_id, &kept.key, kept.shown);
+        }
         let changes = Principal::with_principal_name(changes, name.principal);
         let (list_key, expires_at_ms) = list.current_record_key_and_expiry_ms(started_ms);
         let record = (logout_record_key(list_key), expires_at_ms);

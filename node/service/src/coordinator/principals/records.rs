@@ -12,10 +12,10 @@ use sojourn_model::directory::period::{PrincipalRecordLocator, logout_check_time
 use sojourn_model::directory::policy::history::PolicyHistory;
 use sojourn_model::directory::provider_index::ProviderIndex;
 use sojourn_model::directory::provider_logout::{ProviderClaim, ProviderLogout, ProviderLogoutLocator};
-use sojourn_model::directory::{NamespacePolicy, Principal, SessionEndCause};
+use sojourn_model::directory::{NamespacePolicy, Principal};
 use sojourn_model::session::epoch::contains_any_logout;
 use sojourn_model::session::{
-    DecodeError, DecodeLimits, Key, Session, SessionIdSecretHash, SessionLimits, Stamp, VersionVector,
+    DecodeError, DecodeLimits, Key, Session, SessionIdSecretHash, SessionLimits, Stamp,
 };
 use sojourn_model::step::SessionCommandError;
 use sojourn_replication::RemoteSessionLookupService;
@@ -222,22 +222,20 @@ impl PrincipalAndPolicyReader {
         })
     }
 
-    /// Returns the principal's logout that has ended a session whose login had seen `seen_logouts`.
-    pub(in crate::coordinator) fn try_find_logout(
+    /// Returns the first ending that `judge` finds in one of the principal's logout records. A logout and its exemption
+    /// are in one record, so the records need no merging.
+    pub(in crate::coordinator) fn try_find_logout<T>(
         &self,
         locator: PrincipalRecordLocator<'_>,
-        session_key: Key,
-        seen_logouts: &VersionVector,
         now_ms: u64,
         loaded: &LoadedRecords,
-    ) -> AttemptResult<Option<SessionEndCause>> {
+        mut judge: impl FnMut(&Principal) -> Result<Option<T>, DecodeError>,
+    ) -> AttemptResult<Option<T>> {
         for key in locator.record_keys(logout_check_time_ms(now_ms)) {
-            // A logout and its exemption are in one record, so the records need no merging.
-            let cause = self.try_get_logouts(key, loaded)?.find_map(|logouts| {
-                logouts.end_cause_from_logouts_seen_at_login(&session_key, seen_logouts, 0, now_ms)
-            });
-            if cause.is_some() {
-                return Ok(cause);
+            for logouts in self.try_get_logouts(key, loaded)? {
+                if let Some(ending) = judge(&logouts)? {
+                    return Ok(Some(ending));
+                }
             }
         }
         Ok(None)

@@ -1,0 +1,61 @@
+//! Unstable. The rule for every session that comes from outside the cluster: it has seen no logout, unless it proves
+//! otherwise.
+//!
+//! What a session proves is stored in its record, so the ordinary validity check applies the rule, also to a logout that
+//! arrives later.
+//!
+//! | Source | What it proves |
+//! |---|---|
+//! | A previous store | The [`LoginEvidence`] in its login proof, if it has one |
+//! | An import from Redis | Nothing |
+//! | A backup | What its record has always contained |
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
+
+use crate::session::rename::IMPORTED_REPLICA_ID_MIN;
+use crate::session::{DecodeError, Origin, RedisKeyGeneration, ReplicaId, SessionView, VersionVector};
+
+/// The writer of adopted content. It is in the range of other clusters, so no replica waits for its writes.
+pub(crate) const PREVIOUS_STORE: Origin =
+    Origin { replica: ReplicaId(IMPORTED_REPLICA_ID_MIN), incarnation: 1 };
+
+/// The creator of an adopted session whose age is unknown. Timeouts need a plausible creation time, so that time cannot
+/// also show that the session precedes every namespace logout.
+pub(crate) const CREATOR_OF_UNKNOWN_AGE: Origin = Origin { incarnation: 2, ..PREVIOUS_STORE };
+
+/// The login time of a key that was imported from Redis. It precedes every logout. 0 marks a login that was recorded late.
+pub const IMPORTED_LOGIN_TIME_MS: u64 = 1;
+
+/// What is known about a login from outside. By default, nothing is.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LoginEvidence {
+    /// The earliest possible time of the login, which orders it against namespace and OIDC logouts.
+    pub not_before_ms: u64,
+    /// The user's global logouts that precede the login.
+    pub seen_logouts: VersionVector,
+}
+
+/// Returns the earliest time at which a session may have been created.
+#[inline]
+#[must_use]
+pub fn earliest_creation_ms(session: &SessionView<'_>) -> u64 {
+    let created = session.created();
+    if created.origin == CREATOR_OF_UNKNOWN_AGE { 0 } else { created.wall_ms() }
+}
+
+/// Returns the earliest possible time of a login that was listed at `listed_ms`. Adoptions, imports and renewals list
+/// logins that are older. Call this before taking the login.
+pub fn earliest_login_ms(session: &SessionView<'_>, listed_ms: u64) -> Result<u64, DecodeError> {
+    let is_first_user = session.owner()?.generation == 0;
+    let logins = session.logins()?;
+    let times = logins.writes().iter().map(|login| match &login.value {
+        Some(auth) if session.redis_key_generation() != RedisKeyGeneration::NONE => match auth.auth_time_ms {
+            0 => session.created().wall_ms(),
+            login_ms => login_ms,
+        },
+        _ if login.dot.origin == PREVIOUS_STORE => login.timestamp().wall_ms(),
+        _ if is_first_user && login.seen.get(&PREVIOUS_STORE) > 0 => earliest_creation_ms(session),
+        _ => listed_ms,
+    });
+    Ok(times.fold(listed_ms, u64::min))
+}
