@@ -313,7 +313,8 @@ fn write_and_read_back<'k>(
                 match observation.presence {
                     _ if sides[pending.target].seen == observation.fingerprint() => Ok(write.action),
                     Presence::Expired => Ok(Action::Ignore),
-                    // An application changed the key again, or a logout rule discarded the write.
+                    Presence::Deleted => Err(Reason::LoggedOut),
+                    // An application changed the key again.
                     _ => Ok(Action::Conflict),
                 }
             }

@@ -21,6 +21,8 @@ pub(super) enum Reason {
     /// The key changed during every attempt to copy it.
     Busy,
     Conflict,
+    /// A logout in Sojourn has ended the session.
+    LoggedOut,
     /// `--verify` found that the key still has to be written.
     Different,
 }
@@ -34,6 +36,7 @@ pub(super) struct Counts {
     pub(super) skipped: u64,
     pub(super) kept: u64,
     pub(super) conflicts: u64,
+    pub(super) logged_out: u64,
     pub(super) different: u64,
     pub(super) reconnects: u64,
 }
@@ -46,6 +49,7 @@ impl Counts {
             (self.skipped, "skipped"),
             (self.kept, "kept (changed in the target)"),
             (self.conflicts, "in conflict (the target's version stays)"),
+            (self.logged_out, "logged out in Sojourn"),
             (self.different, "different"),
         ];
         for (count, outcome) in others.into_iter().filter(|(count, _)| *count > 0) {
@@ -65,6 +69,7 @@ impl PassReport {
     pub(super) fn add(&mut self, key: &Bytes, reason: Reason) {
         match reason {
             Reason::Conflict => self.counts.conflicts += 1,
+            Reason::LoggedOut => self.counts.logged_out += 1,
             Reason::Different => self.counts.different += 1,
             Reason::UnsupportedType | Reason::TooLarge | Reason::Busy => self.counts.skipped += 1,
         }

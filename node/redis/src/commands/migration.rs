@@ -57,7 +57,7 @@ pub(super) fn compare_and_set<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>)
         return Ok(false.into());
     }
     if let Some(content) = content {
-        key.replace_content(content)?;
+        key.import_content(content)?;
     }
     if let Some(at_ms) = new_expiry {
         key.set_expiry(at_ms);

@@ -77,6 +77,8 @@ pub(super) struct PendingKeyChanges {
     pub(super) existed_when_deleted: bool,
     /// Whether subscribers should receive a `del` event for the key.
     pub(super) emits_del_event: bool,
+    /// Whether the content comes from another Redis server, where its login may be of any age.
+    pub(super) is_imported: bool,
 }
 
 impl<'r> KeyInTransaction<'r> {
@@ -327,11 +329,12 @@ impl<'r> KeyInTransaction<'r> {
         self.set_expiry(expires_at_ms);
     }
 
-    /// Replaces the key's content with content of any type. An existing key keeps its TTL. Only the fields or
+    /// Replaces the key's content with imported content of any type. An existing key keeps its TTL. Only the fields or
     /// members that differ are written, so that concurrent changes to the others in another region survive.
-    pub(crate) fn replace_content(&mut self, content: KeyContent<'r>) -> CommandResult<()> {
+    pub(crate) fn import_content(&mut self, content: KeyContent<'r>) -> CommandResult<()> {
         self.check_content_size(&content)?;
         let changes = &mut self.pending_changes;
+        changes.is_imported = true;
         match (&self.content, &content) {
             (Some(KeyContent::String(_)), KeyContent::String(_)) => {}
             (Some(KeyContent::Hash(old)), KeyContent::Hash(new)) => {

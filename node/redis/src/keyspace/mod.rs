@@ -17,6 +17,7 @@ mod content;
 mod json;
 mod key;
 mod late_login;
+mod login;
 mod members;
 mod plan;
 mod principal;

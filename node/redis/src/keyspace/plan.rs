@@ -13,8 +13,7 @@ use sojourn_model::command::{
 };
 use sojourn_model::session::retention::{RETENTION_AFTER_LAST_USE_MS, UNLIMITED_TIMEOUT_MS};
 use sojourn_model::session::view::SessionFieldView;
-use sojourn_model::session::{AuthState, DecodeLimits, SessionView, Value, ValueKind};
-use sojourn_service::coordinator::check_principal;
+use sojourn_model::session::{DecodeLimits, SessionView, Value, ValueKind};
 use sojourn_service::service::keys::{KEY_NAME_ATTRIBUTE, REDIS_SET_STORAGE_NAME, RedisKeyStatus};
 
 use super::content::{
@@ -22,6 +21,7 @@ use super::content::{
 };
 use super::key::KeyInTransaction;
 use super::late_login::find_late_login;
+use super::login::{build_auth_state, build_auth_state_if_user_changed, is_imported_login};
 use super::principal::{extract_principal_from_hash_field, extract_principal_from_value};
 use super::read_history::RecentlyReadKeys;
 use super::spring;
@@ -115,10 +115,8 @@ impl WritePlanner<'_> {
     }
 
     fn plan_write_for_changed_key(&mut self, key: &mut KeyInTransaction<'_>) -> Option<RedisKeyWrite> {
-        // Deleting an absent key can still need a tombstone, which wins over writes that have not been
-        // replicated here yet.
         let leaves_tombstone = key.pending_changes.existed_when_deleted
-            || key.pending_changes.is_deleted && key.request_context.keys_may_exist_on_other_nodes;
+            || key.pending_changes.is_deleted && self.may_arrive_later(key);
         if let Some(rule) = self.find_rule_that_discards_write(key, leaves_tombstone) {
             self.commit_effects.rules_that_discarded_writes.push(rule);
             if !leaves_tombstone {
@@ -183,6 +181,15 @@ impl WritePlanner<'_> {
             changes,
             ttl_change,
         })
+    }
+
+    /// Returns whether deleting an absent key needs a tombstone, because replication, an import or a restore may still
+    /// bring the key.
+    fn may_arrive_later(&self, key: &KeyInTransaction<'_>) -> bool {
+        key.request_context.keys_may_exist_on_other_nodes
+            || key.stored_state.status == RedisKeyStatus::NoRecord
+                && !key.exists()
+                && self.key_rules.prefixes.may_have_logout_rule(key.name)
     }
 
     /// Returns the key's `after_delete` rule if that rule forbids this write, because the write would bring
@@ -280,6 +287,10 @@ impl WritePlanner<'_> {
                 let set_auth = principal
                     .or(previous_principal)
                     .filter(|name| !name.is_empty())
+                    // An empty login dates the key, so that an earlier namespace logout ends it too.
+                    .or_else(|| {
+                        (is_imported_login(key, "") && content.collection_kind().is_none()).then(String::new)
+                    })
                     .and_then(|name| build_auth_state(key, name));
                 (
                     RedisKeyAction::CreateOrReplace(new_generation),
@@ -527,24 +538,4 @@ fn build_set_member_changes(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
         remove,
     });
     Changes { change_sets: change.into_iter().collect(), ..Changes::default() }
-}
-
-/// Builds the authentication state that records `principal` as the session's logged-in user. Returns `None`
-/// if `principal` is missing or invalid, or if the session already belongs to that user.
-fn build_auth_state_if_user_changed(
-    key: &KeyInTransaction<'_>,
-    principal: Option<String>,
-) -> Option<AuthState> {
-    build_auth_state(key, principal.filter(|name| name != key.stored_state.principal)?)
-}
-
-/// Builds a session's authentication state for the user `principal`. An empty name means that nobody is
-/// logged in. Returns `None` if the name is not a valid principal name.
-fn build_auth_state(key: &KeyInTransaction<'_>, principal: String) -> Option<AuthState> {
-    (principal.is_empty() || check_principal(&principal).is_ok()).then(|| AuthState {
-        level: u32::from(!principal.is_empty()),
-        principal: principal.into(),
-        auth_time_ms: key.request_context.now_ms,
-        ..AuthState::default()
-    })
 }

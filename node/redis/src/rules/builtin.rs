@@ -176,11 +176,7 @@ fn is_laravel_key(name: &[u8]) -> bool {
 /// Identifies a session library by the structure of the JSON value that it writes, regardless of the key's
 /// prefix.
 pub(super) fn detect_by_json_structure(name: &[u8], value: &[u8]) -> Option<SessionLibrary> {
-    if !value.starts_with(b"{") {
-        return None;
-    }
-    let (_, id) = split_off_suffix(name, TRAILING_SESSION_ID_LEN_MIN)?;
-    if !id.iter().all(is_base64url) {
+    if !value.starts_with(b"{") || !ends_with_session_id(name) {
         return None;
     }
     let start = value.get(..LIBRARY_DETECTION_SCAN_BYTES_MAX).unwrap_or(value);
@@ -193,6 +189,10 @@ pub(super) fn detect_by_json_structure(name: &[u8], value: &[u8]) -> Option<Sess
     } else {
         None
     }
+}
+
+pub(super) fn ends_with_session_id(name: &[u8]) -> bool {
+    split_off_suffix(name, TRAILING_SESSION_ID_LEN_MIN).is_some_and(|(_, id)| id.iter().all(is_base64url))
 }
 
 /// Returns whether `value` starts like a session of the express-session library: JSON whose first member is a

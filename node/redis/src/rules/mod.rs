@@ -81,6 +81,12 @@ impl KeyPrefixRules {
         }
     }
 
+    /// Returns whether some value would give the key `name` a logout rule.
+    pub(crate) fn may_have_logout_rule(&self, name: &[u8]) -> bool {
+        self.write_after_delete_rule(name) != WriteAfterDeleteRule::Always
+            || !self.has_configured_after_delete_rule(name) && builtin::ends_with_session_id(name)
+    }
+
     /// Returns whether the configuration has an explicit `after_delete` rule for a prefix of this key, even
     /// if that rule is the default, `always`. The rule decides whether a deleted key can be written again.
     pub(crate) fn has_configured_after_delete_rule(&self, name: &[u8]) -> bool {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::{Changes, Command, Create};
 use sojourn_model::directory::admission::LoginEvidence;
-use sojourn_model::session::{Key, ReplicaId, SessionView};
+use sojourn_model::session::{AuthState, Key, ReplicaId, SessionView};
 use sojourn_model::step::{SessionCommandError, build_adopted_session};
 use sojourn_replication::ReplicationStatusByRegion;
 use sojourn_storage::engine::{Durability, EngineError};
@@ -45,6 +45,20 @@ impl RequestCoordinator {
         self.find_denial_reason(key, &record, now_ms)
             .await?
             .map_or(Ok(()), |denial| Err(denial.to_failure(now_ms)))
+    }
+
+    /// Returns whether a logout ends a login about which nothing is known. It writes nothing.
+    pub(crate) async fn is_unproven_login_ended(
+        &self,
+        namespace: &str,
+        key: Key,
+        login: &AuthState,
+    ) -> Result<bool, Failure> {
+        // The owner creates the key only after the cutoff of a recent flush, which must not count as a logout.
+        let now_ms = self.engine.trusted_wall_ms()?.max(self.namespace_ended_at_ms(namespace).await?);
+        let content = Changes { set_auth: Some(login.clone()), ..Changes::default() };
+        let record = self.build_stand_in(namespace, content, &LoginEvidence::default(), now_ms)?;
+        Ok(!self.is_live(self.session_target_from_key(key), &record, now_ms).await?)
     }
 
     /// Returns a record by which the validity check can judge a session that is stored elsewhere.

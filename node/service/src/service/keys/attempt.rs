@@ -226,7 +226,12 @@ impl RedisFastPathContext<'_> {
             let write = handler(key_view, &self.context);
             let changes_session_list = write.as_ref().is_some_and(|write| {
                 let ends_login = has_principal && !matches!(write.action, RedisKeyAction::Update);
-                write.changes.set_auth.is_some() || ends_login || needs_listing_renewal
+                let changes_user = write
+                    .changes
+                    .set_auth
+                    .as_ref()
+                    .is_some_and(|login| has_principal || !login.principal.is_empty());
+                changes_user || ends_login || needs_listing_renewal
             });
             // Updating a session list is a separate write that may wait, so leave it to the slow path.
             if changes_session_list {

@@ -25,6 +25,7 @@ mod attempt;
 mod commands;
 mod format;
 mod forwarding;
+mod imported_logins;
 mod key_state;
 mod late_logins;
 mod legacy;

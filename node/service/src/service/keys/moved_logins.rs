@@ -14,7 +14,7 @@ use super::key_state::TransactionKeyState;
 use super::{RedisKeyService, RedisKeyStatus};
 use crate::coordinator::{PrincipalName, RedisLoginId};
 
-/// A login that continues the login of a key that the same transaction deletes.
+/// A login that continues the login of a key that the same transaction deletes, or of the same key in Redis.
 #[derive(Clone, Debug)]
 pub(super) struct MovedLogin {
     pub(super) previous_key: Key,

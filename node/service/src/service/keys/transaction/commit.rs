@@ -16,6 +16,7 @@ use super::resume::PartFailure;
 use crate::coordinator::RequestPriority;
 use crate::service::RequestPermit;
 use crate::service::keys::RedisKeyStatus;
+use crate::service::keys::imported_logins::imported_login;
 use crate::service::keys::moved_logins::{self, MovedLogins};
 use crate::service::keys::owner_messages::{
     CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse, is_delete,
@@ -34,11 +35,16 @@ impl Transaction<'_> {
     ) -> Result<PartitionOwnerResponse, Failure> {
         self.service.postpone_late_logins(&mut writes);
         let mut moved = MovedLogins::new();
+        if writes.iter().any(|(_, write)| imported_login(write).is_some()) {
+            moved =
+                Box::pin(self.service.admit_imported_logins(&self.namespace, &self.key_states, &mut writes))
+                    .await?;
+        }
         if writes.len() > 1 && writes.iter().any(|(_, write)| write.changes.set_auth.is_some()) {
             let find =
                 self.service.find_moved_logins(&self.namespace, &self.key_states, statuses, &mut writes);
             let Some(found) = Box::pin(find).await? else { return Ok(PartitionOwnerResponse::Conflict) };
-            moved = found;
+            moved.extend(found);
         }
         // Authorize every write before sending any, so that a denied write leaves all keys unchanged.
         let mut audit_entries = Vec::new();
