@@ -81,6 +81,7 @@ pub mod export {
                 self.refused += other.refused;
                 self.tombstones += other.tombstones;
                 self.ended_with_namespace += other.ended_with_namespace;
+                self.policies_not_tightened += other.policies_not_tightened;
             }
         }
     }

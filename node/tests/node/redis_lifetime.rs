@@ -5,8 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use sojourn_node::env::{Clock, Environment, SystemClock};
+use sojourn_node::service::keys::shards::ROOT_LINK_SET;
+use sojourn_node::session::{DecodeLimits, Session};
 use sojourn_proto::directory::v1 as directory;
 use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
+use sojourn_proto::export::v1 as export;
+use sojourn_proto::export::v1::export_service_client::ExportServiceClient;
 use sojourn_proto::session::v1 as pb;
 use tonic::Code;
 use tonic_types::StatusExt;
@@ -161,22 +165,115 @@ async fn key_without_ttl_stays_logged_out_after_the_logout_record_expires() {
     redis.assert_replies(&[(&format!("GET {KEY}"), "nil"), ("GET plain", "v"), ("TTL plain", "-1")]).await;
 }
 
-/// Uses a single-threaded runtime, because only that kind can advance the Tokio clock that schedules the
-/// daily background pass.
-#[tokio::test]
-async fn daily_pass_frees_a_flushed_key_without_ttl() {
-    let (_cluster, node, mut redis, clock) = start_node_with_clock().await;
-    redis.assert_replies(&[("SET plain v", "OK"), ("FLUSHDB", "OK")]).await;
+/// Needs a single-threaded runtime, because only that kind can advance the Tokio clock that schedules the pass.
+async fn start_daily_pass(redis: &mut RedisClient) {
     for _ in 0..15 {
         tokio::time::pause();
         tokio::time::advance(Duration::from_secs(61)).await;
         tokio::time::resume();
         assert_eq!(redis.run_inline("GET plain").await, "nil");
     }
+}
+
+#[tokio::test]
+async fn daily_pass_frees_a_flushed_key_without_ttl() {
+    let (_cluster, node, mut redis, clock) = start_node_with_clock().await;
+    redis.assert_replies(&[("SET plain v", "OK"), ("FLUSHDB", "OK")]).await;
+    start_daily_pass(&mut redis).await;
+    assert_eq!(redis.run_inline("GET plain").await, "nil");
     // The record is kept for 90 days after the pass has expired it, whenever that was.
     wait_until("only the record of the flush is left", async || {
         clock.advance_days(1);
         node.status().await.unwrap().sessions == MARKER_RECORD_COUNT + 1
     })
     .await;
+}
+
+/// Creates a sorted set with 16 shards.
+async fn add_500_members(redis: &mut RedisClient, key: &str, prefix: &str) {
+    let members: Vec<_> = (0..500).map(|number| format!("{number} {prefix}{number}")).collect();
+    assert_eq!(redis.run_inline(&format!("ZADD {key} {}", members.join(" "))).await, "500");
+}
+
+/// Returns one import request for each live record: first those of the shards, and then the others.
+async fn export_keys(node: &TestNode) -> (Vec<export::ImportRequest>, Vec<export::ImportRequest>) {
+    let mut client = ExportServiceClient::new(node.channel.clone());
+    let mut imports = Vec::new();
+    let mut request = export::ExportRequest { namespace: "redis".into(), ..Default::default() };
+    while let Ok(mut stream) = client.export(request.clone()).await {
+        while let Some(chunk) = stream.get_mut().message().await.unwrap() {
+            imports.extend(chunk.records.into_iter().map(|record| export::ImportRequest {
+                namespace: "redis".into(),
+                lineage: chunk.lineage.clone(),
+                fingerprint: chunk.fingerprint.clone(),
+                records: vec![record],
+                ..Default::default()
+            }));
+        }
+        request.partition += 1;
+    }
+    imports.into_iter().partition(|import| {
+        let record = Session::decode(&import.records[0].state, &DecodeLimits::default()).unwrap();
+        record.body().unwrap().sets.contains_key(ROOT_LINK_SET)
+    })
+}
+
+async fn import_all(node: &TestNode, imports: Vec<export::ImportRequest>) {
+    for import in imports {
+        let counts =
+            ExportServiceClient::new(node.channel.clone()).import(import).await.unwrap().into_inner();
+        assert_eq!(counts.merged, 1, "{counts:?}");
+    }
+}
+
+async fn export_sorted_set() -> (Vec<export::ImportRequest>, Vec<export::ImportRequest>) {
+    let (_cluster, node, mut redis, _) = start_node_with_clock().await;
+    add_500_members(&mut redis, "index", "old").await;
+    export_keys(&node).await
+}
+
+#[tokio::test]
+async fn daily_pass_spares_shards_whose_key_is_not_restored_yet() {
+    let (shards, roots) = export_sorted_set().await;
+    let (_cluster, node, mut redis, clock) = start_node_with_clock().await;
+    clock.advance_days(40);
+    import_all(&node, shards).await;
+    add_500_members(&mut redis, "expiring", "old").await;
+    assert_eq!(redis.run_inline("EXPIRE expiring 60").await, "1");
+    assert_eq!(export_keys(&node).await.0.len(), 32);
+    clock.advance_days(1);
+    start_daily_pass(&mut redis).await;
+    wait_until("the expired key's shards are freed", async || export_keys(&node).await.0.len() <= 16).await;
+    import_all(&node, roots).await;
+    assert_eq!(redis.run_inline("ZCARD index").await, "500");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_shards_merge_with_members_that_were_added_meanwhile() {
+    let (shards, roots) = export_sorted_set().await;
+    let (_cluster, node, mut redis, _) = start_node_with_clock().await;
+    import_all(&node, roots).await;
+    add_500_members(&mut redis, "index", "new").await;
+    import_all(&node, shards).await;
+    assert_eq!(redis.run_inline("ZCARD index").await, "1000");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_policy_expires_a_sorted_set_only_as_a_whole() {
+    let (_cluster, node, mut redis, clock) = start_node_with_clock().await;
+    let policy = directory::Policy {
+        idle_timeout_ms: Some(3 * DAY_MS),
+        tighten_at_once: Some(true),
+        ..Default::default()
+    };
+    let set =
+        directory::SetPolicyRequest { namespace: "redis".into(), policy: Some(policy), ..Default::default() };
+    DirectoryServiceClient::new(node.channel.clone()).set_policy(set).await.unwrap();
+    add_500_members(&mut redis, "index", "old").await;
+    for _ in 0..2 {
+        clock.advance_days(2);
+        redis.assert_replies(&[("ZCARD index", "500"), (&format!("EXPIRE index {TTL_S}"), "1")]).await;
+    }
+    clock.advance_days(4);
+    assert_eq!(redis.run_inline("ZCARD index").await, "0");
 }

@@ -44,8 +44,7 @@ pub(crate) async fn restore_backups(
         let counts = access_rules::import(&client, snapshots, output).await?;
         summary["access_rules"] = json!({ "merged": counts.merged, "too_old": counts.too_old });
     }
-    // Import all sources together, so that the logouts in a newer backup are applied before the sessions in
-    // an older one.
+    // Import all sources together, so that the logouts in a newer backup end the sessions in an older one.
     let files: Vec<_> = backups.iter_mut().flat_map(|source| source.files.drain(..)).collect();
     let import_counts = import_files(&client, &files, &key, output).await?;
     output.print_json(&report_import_counts(summary, &import_counts, output));

@@ -1,83 +1,136 @@
-//! Imports export files. Tombstones and logouts are imported first, so a session that any of the files
-//! records as revoked never becomes valid, even briefly.
+//! Imports export files, so that a session that any of them records as ended never becomes valid, even briefly.
 
-use std::fs::File;
-use std::io::BufReader;
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, BTreeSet};
 
 use sojourn_client::Client;
-use sojourn_client::export_types::{ExportChunk, ExportedRecord, FileHeader, ImportResponse};
+use sojourn_client::export_types::{ExportChunk, ExportedRecord, ImportResponse};
+use sojourn_node::directory::policy::imported::may_end_existing_sessions;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 use sojourn_toolkit::progress::ProgressSpinner;
 
-use super::error::export_file_error_to_cli_error;
-use super::file::ExportReader;
 use super::key::ExportEncryptionKey;
-use super::write::RecordCounts;
+use super::merge::{MergingReader, Stage};
+use super::read::VerifiedExportFile;
 
 /// The warning that every import prints: a session that was logged out after the export can become valid
 /// again.
 pub(crate) const LOGOUTS_AFTER_EXPORT_WARNING: &str = "sessions that were logged out after that time become valid again, unless this cluster still has a \
      record of the logout";
 
-/// The key prefix of the records that are replicated to every node (the global partition). Those records
-/// contain the namespace policies, and each user's logins and logouts.
-const POLICY_AND_PRINCIPAL_KEY_PREFIX: [u8; 2] = [0xff; 2];
+/// A batch is sent once it has this many bytes or keys, like a chunk of an export.
+const BATCH_TARGET_BYTES: usize = 512 * 1024;
+const BATCH_KEYS_MAX: usize = 1_024;
 
-/// An export file that has been read and authenticated in full. Verifying files before the import ensures
-/// that a corrupt file changes nothing.
-pub(crate) struct VerifiedExportFile {
-    path: PathBuf,
-    pub(crate) header: FileHeader,
-    pub(crate) record_counts: RecordCounts,
-}
-
-impl VerifiedExportFile {
-    pub(crate) fn verify(path: &Path, key: &ExportEncryptionKey) -> Result<Self, CliError> {
-        let mut reader = open_export_file(path, key)?;
-        let mut record_counts = RecordCounts::default();
-        while let Some(chunk) = read_next_chunk(path, &mut reader)? {
-            record_counts.count_records_in_chunk(&chunk);
-        }
-        Ok(Self { path: path.to_owned(), header: reader.header, record_counts })
-    }
-}
-
-/// Imports the files in two passes, so that a revoked session never becomes valid, even briefly. The first
-/// pass imports every record that can invalidate a session: tombstones, users' logouts and namespace
-/// policies. The second pass imports the sessions.
+/// Imports `files`, which must be sorted newest first.
 pub(crate) async fn import_files(
     client: &Client,
     files: &[VerifiedExportFile],
     key: &ExportEncryptionKey,
     output: &Output,
 ) -> Result<ImportResponse, CliError> {
-    let can_invalidate_session = |record: &ExportedRecord| {
-        record.is_tombstone || record.key.starts_with(&POLICY_AND_PRINCIPAL_KEY_PREFIX)
+    let mut files_by_namespace = BTreeMap::<&str, Vec<_>>::new();
+    for file in files {
+        files_by_namespace.entry(&file.header.namespace).or_default().push(file);
+    }
+    let counts = files.iter().map(|file| file.record_counts);
+    let mut import = Import {
+        client,
+        key,
+        output,
+        progress: ProgressSpinner::new(output),
+        record_count: counts.map(|it| it.non_tombstone_records + it.tombstones).sum(),
+        finished_count: 0,
+        live_sessions: None,
+        totals: ImportResponse::default(),
     };
-    let total: u64 = files
-        .iter()
-        .map(|file| file.record_counts.non_tombstone_records + file.record_counts.tombstones)
-        .sum();
-    let progress = ProgressSpinner::new(output);
-    let mut totals = ImportResponse::default();
-    let mut imported_count = 0;
-    for is_first_pass in [true, false] {
-        for VerifiedExportFile { path, header, .. } in files {
-            let mut reader = open_export_file(path, key)?;
-            while let Some(mut chunk) = read_next_chunk(path, &mut reader)? {
-                chunk.records.retain(|record| can_invalidate_session(record) == is_first_pass);
-                imported_count += chunk.records.len();
-                // The nodes need to know which cluster the records came from, so copy its identity from the
-                // header.
-                (chunk.lineage, chunk.fingerprint) = (header.lineage.clone(), header.fingerprint.clone());
-                totals.add(&client.import(&header.namespace, chunk).await?);
-                progress.set_message(format!("{imported_count} of {total} records"));
+    let mut passes: BTreeSet<_> =
+        files_by_namespace.keys().map(|namespace| (Stage::Endings, *namespace)).collect();
+    while let Some((stage, namespace)) = passes.pop_first() {
+        let later_stages = import.run_pass(&files_by_namespace[namespace], stage).await?;
+        passes.extend(later_stages.into_iter().map(|stage| (stage, namespace)));
+    }
+    Ok(import.totals)
+}
+
+struct Import<'a> {
+    client: &'a Client,
+    key: &'a ExportEncryptionKey,
+    output: &'a Output,
+    progress: ProgressSpinner,
+    record_count: u64,
+    finished_count: usize,
+    /// The cluster's own sessions by namespace. Counting scans the cluster, so it is done only if a policy could end them.
+    live_sessions: Option<BTreeMap<String, u64>>,
+    totals: ImportResponse,
+}
+
+#[derive(Default)]
+struct Batch {
+    records_by_file: BTreeMap<usize, Vec<ExportedRecord>>,
+    key_count: usize,
+    bytes: usize,
+}
+
+impl Import<'_> {
+    /// Imports one stage of a namespace, and returns the later stages that have keys.
+    async fn run_pass(
+        &mut self,
+        files: &[&VerifiedExportFile],
+        stage: Stage,
+    ) -> Result<BTreeSet<Stage>, CliError> {
+        let mut reader = MergingReader::open(files, self.key)?;
+        let mut later_stages = BTreeSet::new();
+        let mut batch = Batch::default();
+        while let Some(merged) = reader.next_key()? {
+            if merged.stage != stage {
+                later_stages.extend((merged.stage > stage).then_some(merged.stage));
+                continue;
+            }
+            if self.live_sessions.is_none()
+                && merged.global_state.as_ref().is_some_and(may_end_existing_sessions)
+            {
+                self.live_sessions = Some(self.client.namespaces().await?);
+            }
+            self.totals.add(&merged.superseded);
+            self.finished_count += merged.version_count;
+            for (file, record) in merged.needed {
+                batch.bytes += record.state.len();
+                batch.records_by_file.entry(file).or_default().push(record);
+            }
+            batch.key_count += 1;
+            if batch.bytes >= BATCH_TARGET_BYTES || batch.key_count >= BATCH_KEYS_MAX {
+                self.send(files, std::mem::take(&mut batch)).await?;
             }
         }
+        self.send(files, batch).await?;
+        Ok(later_stages)
     }
-    Ok(totals)
+
+    async fn send(&mut self, files: &[&VerifiedExportFile], batch: Batch) -> Result<(), CliError> {
+        for (file, records) in batch.records_by_file {
+            let header = &files[file].header;
+            let namespace = &header.namespace;
+            let chunk = ExportChunk {
+                lineage: header.lineage.clone(),
+                fingerprint: header.fingerprint.clone(),
+                records,
+                ..ExportChunk::default()
+            };
+            let is_in_use =
+                self.live_sessions.as_ref().and_then(|it| it.get(namespace)).is_some_and(|count| *count > 0);
+            let counts = self.client.import_chunk(namespace, chunk, is_in_use).await?;
+            if counts.policies_not_tightened > 0 {
+                self.output.print_note(format!(
+                    "warning: namespace {namespace} already has sessions or a newer policy, so the backup's session limit \
+                     or retroactive timeouts were not restored. To apply them, run `sojourn policy set`"
+                ));
+            }
+            self.totals.add(&counts);
+        }
+        self.progress.set_message(format!("{} of {} records", self.finished_count, self.record_count));
+        Ok(())
+    }
 }
 
 /// Prints how many records were imported, were already present, or were skipped for each reason. Returns
@@ -107,6 +160,7 @@ pub(crate) fn report_import_counts(
     }
     output.print_table(&table);
     json["ended_with_namespace"] = response.ended_with_namespace.into();
+    json["policies_not_tightened"] = response.policies_not_tightened.into();
     if response.ended_with_namespace > 0 {
         output.print_note(format!(
             "{} sessions were not restored because their namespace was later cleared by FLUSHALL or `sojourn \
@@ -116,16 +170,4 @@ pub(crate) fn report_import_counts(
         ));
     }
     json
-}
-
-type ExportFileReader = ExportReader<BufReader<File>>;
-
-fn open_export_file(path: &Path, key: &ExportEncryptionKey) -> Result<ExportFileReader, CliError> {
-    let file = File::open(path).map_err(|error| CliError::from_file_error("cannot read", path, error))?;
-    ExportReader::new(BufReader::new(file), key)
-        .map_err(|error| export_file_error_to_cli_error("cannot import", path, error))
-}
-
-fn read_next_chunk(path: &Path, file: &mut ExportFileReader) -> Result<Option<ExportChunk>, CliError> {
-    file.next_chunk().map_err(|error| export_file_error_to_cli_error("cannot import", path, error))
 }

@@ -47,6 +47,8 @@ pub mod state;
 pub mod ttl_refresh;
 pub mod value;
 pub mod varint;
+#[doc(hidden)]
+pub mod versions;
 pub mod view;
 mod view_metadata;
 

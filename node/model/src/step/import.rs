@@ -4,6 +4,7 @@
 use super::error::SessionCommandError;
 use super::{StepContext, StepOutput};
 use crate::command::Reply;
+use crate::session::versions::is_revoked_by_id;
 use crate::session::{Session, SessionState, SessionValidity};
 use crate::validate::limits::check_entry_counts;
 use crate::validate::replicated::{LocallyAssignedWriteIds, check_no_forged_local_writes, newest_hlc};
@@ -19,20 +20,27 @@ pub(super) fn import_session(
     ctx: &StepContext<'_>,
 ) -> Result<StepOutput, SessionCommandError> {
     let mut imported = imported.clone();
+    // A state past its retention period is needed only to end a copy that an older export has brought.
+    let may_end_live_copy = imported.may_be_outlived_by_stale_copy()
+        && existing.as_ref().is_some_and(|it| it.liveness(ctx.now_ms) == SessionValidity::Live);
+    let restarts_retention = may_end_live_copy && imported.retained_until_ms() <= ctx.now_ms;
     if let SessionState::Revoked(revocation) = &mut imported.root {
         // A receipt waits for the revocation's dot, so that dot must be a write that this cluster replicates.
         (revocation.stamp.origin, revocation.seq) = (ctx.dot.origin, ctx.dot.seq);
         // A tombstone that this node has just built has no timestamp yet.
-        if revocation.stamp.hlc == 0 {
+        if revocation.stamp.hlc == 0 || restarts_retention {
             revocation.stamp = ctx.stamp;
         }
     }
     validate_import(&imported, ctx)?;
-    let Some(mut state) = existing else { return finish_import(imported.clone(), Some(imported), ctx) };
+    let Some(mut state) = existing else {
+        return finish_import(imported.clone(), Some(imported), false, ctx);
+    };
     let is_tombstone = imported.body().is_none();
     match state.liveness(ctx.now_ms) {
         SessionValidity::Revoked
-            if imported.birth.redis_key_generation > state.birth.redis_key_generation => {}
+            if imported.birth.redis_key_generation > state.birth.redis_key_generation
+                && !is_revoked_by_id(&state, &imported) => {}
         SessionValidity::Revoked => return Err(SessionCommandError::Revoked),
         SessionValidity::Partial if !is_tombstone => return Err(SessionCommandError::Partial),
         // Sessions that two clusters created independently under the same key must not be merged. The
@@ -49,18 +57,22 @@ pub(super) fn import_session(
     let before = state.clone();
     state.merge(imported.clone());
     let fragment = (state != before).then_some(imported);
-    finish_import(state, fragment, ctx)
+    finish_import(state, fragment, may_end_live_copy, ctx)
 }
 
 fn finish_import(
     state: Session,
     fragment: Option<Session>,
+    replaces_live_copy: bool,
     ctx: &StepContext<'_>,
 ) -> Result<StepOutput, SessionCommandError> {
     let is_not_live = state.liveness(ctx.now_ms) != SessionValidity::Live;
     // An ended session is worth storing only while it is retained, and only if it can end an older copy that
     // is still live.
-    if is_not_live && (state.retained_until_ms() <= ctx.now_ms || !state.may_end_stale_copy_when_merged()) {
+    if is_not_live
+        && !replaces_live_copy
+        && (state.retained_until_ms() <= ctx.now_ms || !state.may_end_stale_copy_when_merged())
+    {
         return Err(SessionCommandError::Expired);
     }
     if let Some(body) = state.body() {

@@ -341,5 +341,7 @@ fn parse_setting(value: &Value) -> Option<u64> {
 
 #[doc(hidden)]
 pub mod history;
+#[doc(hidden)]
+pub mod imported;
 #[cfg(test)]
 mod tests;

@@ -9,29 +9,25 @@ use super::{
 };
 use crate::command::Changes;
 use crate::directory::SessionListEntry;
-use crate::directory::erasure::last_logout_ms;
 use crate::session::{Key, Origin, Session};
 
 impl Principal {
-    /// Unstable. Returns the changes that exempt this cluster's later logins from the logouts in `imported`, or
-    /// `None` if there are none to exempt. `self` is this cluster's copy of that record, and `lists` are its session
-    /// lists. A login within `clock_skew_ms` of the last logout is concurrent, and loses.
+    /// Unstable. Returns the logins that this cluster added to `list`. A restored login that has not seen a logout from
+    /// its own cluster was ended by that logout.
+    #[doc(hidden)]
+    pub fn local_logins(list: &Session) -> impl Iterator<Item = SessionListEntry> {
+        logins(list, |origin| !origin.is_from_another_cluster())
+    }
+
+    /// Unstable. Returns the changes that exempt `sessions` from the logouts in `imported`, or `None` if they already are.
+    /// `self` is this cluster's copy of that record.
     #[doc(hidden)]
     #[must_use]
-    pub fn exempt_later_logins(
-        &self,
-        imported: &Session,
-        lists: &[Session],
-        clock_skew_ms: u64,
-    ) -> Option<Changes> {
-        let last_logout_ms = last_logout_ms(imported)?;
+    pub fn exempt_from_imported_logouts(&self, imported: &Session, sessions: &[Key]) -> Option<Changes> {
         let imported = imported.body()?;
-        let exemptions: Vec<_> = lists
+        let exemptions: Vec<_> = sessions
             .iter()
-            // A restored login that has not seen a logout from the same cluster was ended by that logout.
-            .flat_map(|list| logins(list, |origin| !origin.is_from_another_cluster()))
-            .filter(|login| login.login_ms > last_logout_ms.saturating_add(clock_skew_ms))
-            .flat_map(|login| logout_ids(imported).map(move |logout| (login.key, logout.clone())))
+            .flat_map(|key| logout_ids(imported).map(move |logout| (*key, logout.clone())))
             .filter(|exemption| !self.logout_exemptions.contains(exemption))
             .map(|(key, logout)| encode_key_with_suffix(&key, &logout))
             .collect();

@@ -2,12 +2,14 @@
 
 use sojourn_model::directory::admission::earliest_creation_ms;
 use sojourn_model::directory::period::PRINCIPAL_RECORD_TIME_BUCKET_MS;
+use sojourn_model::session::retention::UNLIMITED_TIMEOUT_MS;
 use sojourn_model::session::{AuthStateView, Key, RedisKeyGeneration, SessionIdSecretHash, SessionView};
 
 use super::{Ending, SESSION_LIMIT_REASON, Step};
 use crate::coordinator::principals::{EffectivePolicy, PrincipalDataToLoad};
 use crate::coordinator::progress::LoadedRecords;
 use crate::coordinator::{AttemptResult, RequestCoordinator};
+use crate::service::keys::shards::is_shard;
 
 /// The session for which a logout is sought.
 #[derive(Clone, Copy)]
@@ -169,12 +171,16 @@ impl RequestCoordinator {
         view: &SessionView<'_>,
         last_seen_ms: u64,
     ) -> Option<u64> {
-        effective.history.expiry_ms(&effective.policy, view, last_seen_ms, || {
+        let expiry_ms = effective.history.expiry_ms(&effective.policy, view, last_seen_ms, || {
             let membership = self.router.membership();
             let replicas = membership.layout.replicas_for_reads(self.policy_and_principal_partition());
             effective
                 .history
                 .enforced_since_ms(replicas.into_iter().flatten().map(|(region, _)| region.as_str()))
-        })
+        })?;
+        // A shard lives as long as its key, and is not touched with it. Only a record without a TTL can be one.
+        let is_exempt = view.idle_timeout_ms() == UNLIMITED_TIMEOUT_MS
+            && SessionView::open(view.record(), &self.decode_limits).and_then(is_shard) == Ok(true);
+        (!is_exempt).then_some(expiry_ms)
     }
 }

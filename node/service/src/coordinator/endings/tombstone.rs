@@ -151,7 +151,7 @@ impl RequestCoordinator {
     }
 
     /// Returns when its namespace's policy expires a live record, if that is before the record's own deadline.
-    pub(super) async fn early_expiry_ms(&self, record: &Bytes, now_ms: u64) -> Result<Option<u64>, Failure> {
+    pub(crate) async fn early_expiry_ms(&self, record: &Bytes, now_ms: u64) -> Result<Option<u64>, Failure> {
         let view = SessionView::open(record, &self.decode_limits)?;
         if view.liveness(now_ms) != SessionValidity::Live {
             return Ok(None);

@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::Command;
 use sojourn_model::directory::Principal;
+use sojourn_model::directory::admission::earliest_login_ms;
 use sojourn_model::directory::decision::Decision;
-use sojourn_model::directory::erasure::{Erasure, read_list_keys};
-use sojourn_model::session::{Key, Session, SessionLimits};
+use sojourn_model::directory::erasure::{Erasure, last_logout_ms, read_list_keys};
+use sojourn_model::directory::policy::imported::withhold_tightening;
+use sojourn_model::session::{Key, Session, SessionLimits, SessionView};
 use sojourn_storage::engine::CommittedWrite;
 
 use super::PrincipalName;
@@ -51,6 +53,23 @@ impl RequestCoordinator {
         Ok(committed)
     }
 
+    /// If `imported` is a policy, removes the settings that would end existing sessions. Returns whether it had any.
+    pub(crate) async fn withhold_imported_tightening(
+        &self,
+        key: Key,
+        imported: &mut Session,
+        is_namespace_in_use: bool,
+    ) -> Result<bool, Failure> {
+        let namespace = &*imported.birth.namespace;
+        if key != self.principals_and_policies.policy_key(namespace) {
+            return Ok(false);
+        }
+        // This node's count misses the sessions of other nodes.
+        let has_sessions = is_namespace_in_use || self.engine.namespace_usage(namespace).sessions > 0;
+        let local = self.load_global_record(key).await?;
+        Ok(withhold_tightening(imported, local.as_ref(), has_sessions))
+    }
+
     /// Returns the sessions that a restore has added to a principal's list.
     pub(super) async fn load_restored_sessions(
         &self,
@@ -82,13 +101,22 @@ impl RequestCoordinator {
             Some(_) => return Ok(()),
             None => self.load_global_records(read_list_keys(imported)).await?,
         };
-        if lists.is_empty() {
-            return Ok(());
+        let Some(logout_ms) = last_logout_ms(imported) else { return Ok(()) };
+        // A login within the clock skew is concurrent, and loses.
+        let cutoff_ms = logout_ms.saturating_add(self.engine.config().clock_offset_max_ms);
+        let logins: Vec<_> = lists.iter().flat_map(Principal::local_logins).collect();
+        let mut later = Vec::new();
+        for login in logins {
+            let wait = deadline.remaining_wait_time(&*self.env.clock);
+            if let Some(record) = self.fetch_session_state(login.key, wait).await?
+                && earliest_login_ms(&SessionView::open(&record, &self.decode_limits)?, login.login_ms)?
+                    > cutoff_ms
+            {
+                later.push(login.key);
+            }
         }
         let known = Principal::from_records(self.load_global_record(key).await?.as_ref());
-        if let Some(changes) =
-            known.exempt_later_logins(imported, &lists, self.engine.config().clock_offset_max_ms)
-        {
+        if let Some(changes) = known.exempt_from_imported_logouts(imported, &later) {
             let record = (key, imported.birth.absolute_deadline_ms);
             self.upsert_expiring_record(namespace, record, changes, unlimited(), deadline).await?;
         }

@@ -2,18 +2,21 @@
 
 use sojourn_base::status::{Failure, REVOKE_REASON_METADATA_KEY, REVOKE_REASON_NAMESPACE_LOGOUT, Reason};
 use sojourn_model::command::Command;
+use sojourn_model::session::versions::NEVER_RULE_CODE;
 use sojourn_model::session::{
-    Key, LiveSessionBody, RedisKeyGeneration, Session, SessionIdSecretHash, SessionState, SessionView,
+    Key, LiveSessionBody, RedisKeyGeneration, Session, SessionIdSecretHash, SessionState, SessionValidity,
+    SessionView,
 };
 use sojourn_model::step::WriteFormat;
 use sojourn_proto::export::v1 as pb;
+use sojourn_storage::engine::CommittedWrite;
 
 use super::tag::RecordAuthenticator;
 use crate::coordinator::{
     Deadline, DenialReason, PrincipalName, RequestedSession, ResolvedWriteOptions, check_namespace,
 };
 use crate::service::SessionRequestService;
-use crate::service::keys::{NEVER_RULE_CODE, shards};
+use crate::service::keys::shards;
 
 /// The maximum number of records in one import request.
 const RECORDS_PER_IMPORT_REQUEST_MAX: usize = 1_024;
@@ -52,15 +55,8 @@ impl SessionRequestService {
         let instance_ids = ClusterInstanceIds { exporting_cluster, importing_cluster: local_instance_id };
         let mut response = pb::ImportResponse { replica_id: self.replica_id(), ..Default::default() };
         for record in &request.records {
-            self.import_record(
-                authenticator,
-                &instance_ids,
-                &request.namespace,
-                record,
-                deadline,
-                &mut response,
-            )
-            .await?;
+            self.import_record(authenticator, &instance_ids, &request, record, deadline, &mut response)
+                .await?;
         }
         // Sync before responding, so that the client can safely discard the records.
         self.coordinator.engine.wait_until_log_synced().await?;
@@ -72,13 +68,13 @@ impl SessionRequestService {
         &self,
         authenticator: &RecordAuthenticator,
         instance_ids: &ClusterInstanceIds,
-        namespace: &str,
+        request: &pb::ImportRequest,
         record: &pb::ExportedRecord,
         deadline: Deadline,
         response: &mut pb::ImportResponse,
     ) -> Result<(), Failure> {
-        let Some((key, session)) =
-            self.verify_and_decode_record(authenticator, instance_ids, namespace, record)
+        let Some((key, mut session)) =
+            self.verify_and_decode_record(authenticator, instance_ids, &request.namespace, record)
         else {
             response.refused += 1;
             return Ok(());
@@ -114,10 +110,12 @@ impl SessionRequestService {
         };
         let result = if u32::from(target.partition.0) == self.coordinator.partition_count {
             let is_foreign = instance_ids.exporting_cluster != instance_ids.importing_cluster;
+            let withhold =
+                self.coordinator.withhold_imported_tightening(key, &mut session, request.namespace_in_use);
+            response.policies_not_tightened += u64::from(withhold.await?);
             self.coordinator.import_global_record(key, session, is_foreign, deadline).await
         } else {
-            let command = Command::Merge(Box::new(session));
-            self.coordinator.write_without_validity_check(target, command, options, deadline).await
+            self.import_session(target, record, session, options, deadline).await
         };
         match result {
             Ok(_) if record.is_tombstone => response.tombstones += 1,
@@ -146,6 +144,42 @@ impl SessionRequestService {
             },
         }
         Ok(())
+    }
+
+    async fn import_session(
+        &self,
+        target: RequestedSession,
+        record: &pb::ExportedRecord,
+        mut session: Session,
+        options: ResolvedWriteOptions,
+        deadline: Deadline,
+    ) -> Result<CommittedWrite, Failure> {
+        let coordinator = &self.coordinator;
+        let now_ms = coordinator.engine.trusted_wall_ms()?;
+        let stored = coordinator.engine.read(target.key).await;
+        // A session that only a policy has expired would get a tombstone once stored, although a newer backup may have a
+        // later touch or another policy. If that policy was not restored, the session would be valid again.
+        if matches!(stored, Ok(None))
+            && (record.is_tombstone && session.liveness(now_ms) == SessionValidity::Live
+                || coordinator
+                    .early_expiry_ms(&record.state, now_ms)
+                    .await?
+                    .is_some_and(|at_ms| at_ms <= now_ms))
+        {
+            return Err(Failure::not_found());
+        }
+        if !record.is_tombstone
+            && let Ok(stored) = stored
+        {
+            let stored = stored
+                .as_ref()
+                .map(|it| SessionView::open(&it.state, &coordinator.decode_limits))
+                .transpose()?;
+            shards::prepare_import(&mut session, stored.as_ref(), now_ms);
+        }
+        coordinator
+            .write_without_validity_check(target, Command::Merge(Box::new(session)), options, deadline)
+            .await
     }
 
     /// Applies a backup's logout to a session that this cluster has created under the same ID, by a stale save or an

@@ -48,8 +48,6 @@ mod ttl_refresh;
 mod wire;
 mod write;
 
-pub(crate) use self::write::NEVER_RULE_CODE;
-
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_model::session::view::SessionFieldView;
-use sojourn_model::session::{DecodeError, Key, LiveSessionBody, SessionValidity, SessionView};
+use sojourn_model::session::{
+    DecodeError, Key, LiveSessionBody, Session, SessionState, SessionValidity, SessionView,
+};
 
 use super::RedisKeyService;
 
@@ -21,10 +23,20 @@ pub const EMPTY_HINT_SET: &str = "redis.empty";
 
 /// A younger shard may belong to a commit that has not reached its key's record yet.
 const ORPHAN_AGE_MS_MIN: u64 = 60_000;
+/// How long a shard waits for a key of which no replica has a record. An interrupted restore may still bring that key.
+const MISSING_ROOT_WAIT_MS: u64 = 30 * 24 * 3_600_000;
 const CACHED_LINKS_MAX: usize = 65_536;
 
-/// Whether each root link that a scan has checked is dangling.
-pub(super) type CheckedLinks = BTreeMap<Bytes, bool>;
+/// What the replicas of a shard's key show about the shard.
+#[derive(Clone, Copy)]
+pub(super) enum LinkState {
+    MayBeInUse,
+    Dangling,
+    RootIsMissing,
+}
+
+/// The root links that a scan has checked.
+pub(super) type CheckedLinks = BTreeMap<Bytes, LinkState>;
 
 /// Returns whether an older node would misread a Redis key's record.
 pub(crate) fn needs_format_10(body: &LiveSessionBody) -> bool {
@@ -37,6 +49,23 @@ pub(super) fn is_format_10_set(name: &str) -> bool {
 
 pub(crate) fn is_shard(record: SessionView<'_>) -> Result<bool, DecodeError> {
     Ok(!read_set(record, ROOT_LINK_SET)?.is_empty())
+}
+
+/// Prepares a live record for its import, if it is a shard.
+pub(crate) fn prepare_import(imported: &mut Session, stored: Option<&SessionView<'_>>, now_ms: u64) {
+    let SessionState::Live(body) = &mut imported.root else { return };
+    if !body.sets.contains_key(ROOT_LINK_SET) {
+        return;
+    }
+    match stored {
+        // This starts the wait for a missing key.
+        None => body.last_seen_ms = body.last_seen_ms.max(now_ms),
+        // A write to the restored key has created the shard first. Its name is random, so both are the same shard.
+        Some(stored) if stored.liveness(now_ms) == SessionValidity::Live => {
+            imported.birth = stored.without_content().birth
+        }
+        Some(_) => {}
+    }
 }
 
 impl RedisKeyService {
@@ -52,17 +81,21 @@ impl RedisKeyService {
         if now_ms.saturating_sub(record.created().wall_ms()) < ORPHAN_AGE_MS_MIN {
             return Ok(false);
         }
-        if let Some(is_dangling) = checked.get(&link) {
-            return Ok(*is_dangling);
-        }
-        let is_dangling = !self.may_have_branch(Key(*root), branch, now_ms).await?;
+        let state = match checked.get(&link) {
+            Some(state) => *state,
+            None => self.check_link(Key(*root), branch, now_ms).await?,
+        };
         if checked.len() < CACHED_LINKS_MAX {
-            checked.insert(Bytes::copy_from_slice(&link), is_dangling);
+            checked.insert(Bytes::copy_from_slice(&link), state);
         }
-        Ok(is_dangling)
+        Ok(match state {
+            LinkState::MayBeInUse => false,
+            LinkState::Dangling => true,
+            LinkState::RootIsMissing => now_ms.saturating_sub(record.last_seen_ms()) > MISSING_ROOT_WAIT_MS,
+        })
     }
 
-    async fn may_have_branch(&self, root: Key, branch: &[u8], now_ms: u64) -> Result<bool, Failure> {
+    async fn check_link(&self, root: Key, branch: &[u8], now_ms: u64) -> Result<LinkState, Failure> {
         let coordinator = &self.coordinator;
         let mut copies = Vec::new();
         if coordinator.router.serves_partition(coordinator.engine.partition_for_key(&root)) {
@@ -71,7 +104,7 @@ impl RedisKeyService {
         for (_, response) in self.replication.fetch_from_all_replicas(root).await {
             match response {
                 Some(copy) if !copy.held_in_part => copies.extend(copy.state),
-                _ => return Ok(true),
+                _ => return Ok(LinkState::MayBeInUse),
             }
         }
         for copy in &copies {
@@ -81,10 +114,10 @@ impl RedisKeyService {
                 liveness => liveness == SessionValidity::Partial,
             };
             if may_refer {
-                return Ok(true);
+                return Ok(LinkState::MayBeInUse);
             }
         }
-        Ok(false)
+        Ok(if copies.is_empty() { LinkState::RootIsMissing } else { LinkState::Dangling })
     }
 }
 

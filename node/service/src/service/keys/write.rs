@@ -6,6 +6,7 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::{Command, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite};
 use sojourn_model::session::carry_over::recreate_as_rewrite;
+use sojourn_model::session::versions::NEVER_RULE_CODE;
 use sojourn_model::session::{Dot, Key, Partition, SessionView};
 use sojourn_model::step::SessionCommandError;
 use sojourn_replication::core::FailoverStatus;
@@ -19,9 +20,6 @@ use crate::access::Role;
 use crate::audit::AuditEntry;
 use crate::coordinator::{Deadline, RedisKeyPolicy};
 use crate::service::RequestPermit;
-
-/// The stored code of the logout rule `never`.
-pub(crate) const NEVER_RULE_CODE: u8 = 3;
 
 /// Writes that have been applied on this node but not yet acknowledged. The responses to their requests must
 /// not be sent until [`RedisKeyService::wait_until_acknowledged`] returns.
