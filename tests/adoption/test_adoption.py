@@ -1,91 +1,13 @@
 """What nodes do for sessions that they do not have: adoptions from a previous store, and logouts during a partition."""
 
-import json
-import os
-import secrets
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.support.cluster import NAMESPACE, Cluster
+from tests.adoption.api import HOUR_MS, REVOKED, SWITCHED_AT_MS, login, new_id, summarize, texts, wait_until_all_show
 from tests.support.polling import wait_until
-from tests.support.protos import DIRECTORY, SESSIONS
-from tests.support.provider import running_provider
-from tests.support.web import call_api, fetch
-
-HOUR_MS = 3_600_000
-SWITCHED_AT_MS = int(time.time() * 1000) - HOUR_MS
-REVOKED = "SESSION_REVOKED"
-
-
-class Api:
-    """One node's HTTP port."""
-
-    def __init__(self, cluster, node, namespace=NAMESPACE):
-        self.cluster = cluster
-        self.node = node
-        self.namespace = namespace
-
-    def within(self, namespace):
-        return Api(self.cluster, self.node, namespace)
-
-    def attempt(self, method, service=SESSIONS, **fields):
-        """Returns the response, or the error's reason and metadata."""
-        request = {"namespace": self.namespace, **fields}
-        response = call_api(self.node.api_port, self.cluster.api_key, f"{service}/{method}", request)
-        body = json.loads(response.body)
-        return body if response.status == 200 else {"error": body}
-
-    def call(self, method, service=SESSIONS, **fields):
-        response = self.attempt(method, service, **fields)
-        assert "error" not in response
-        return response
-
-    def adopt(self, session_id, user, switched_at_ms=SWITCHED_AT_MS, **attributes):
-        request = {"adoptedSessionId": session_id, "switchedAtMs": switched_at_ms, "changes": login(user, **attributes)}
-        return summarize(self.attempt("Create", **request))
-
-    def get(self, session_id):
-        return summarize(self.attempt("Get", sessionId=session_id))
-
-    def count_sessions(self, user):
-        return len(self.call("ListSessions", DIRECTORY, principal=user).get("sessions", []))
-
-
-def login(user, **attributes):
-    return {"setAuth": {"principal": user, "level": 1}, **texts(**attributes)}
-
-
-def texts(**attributes):
-    return {"setAttributes": {name: {"text": text} for name, text in attributes.items()}}
-
-
-def summarize(response):
-    """Returns the session's attributes, or the error's reason."""
-    if "error" in response:
-        return response["error"]["reason"]
-    return {name: value["text"] for name, value in response["session"].get("attributes", {}).items()}
-
-
-def new_id():
-    return secrets.token_urlsafe(24)
-
-
-@pytest.fixture(scope="module")
-def cluster(binaries, directory):
-    # With five nodes, two of them must forward each request.
-    with running_provider(directory) as provider, Cluster(binaries, directory, eu=5, us=1) as cluster:
-        yield cluster.start(f"api.adopted_ids_allowed = true\n{provider}", with_wan=True)
-
-
-@pytest.fixture
-def nodes(cluster):
-    return [Api(cluster, node) for node in cluster.nodes]
-
-
-def wait_until_all_show(nodes, session_id, expected):
-    wait_until(f"all nodes show {expected}", lambda: all(node.get(session_id) == expected for node in nodes))
+from tests.support.protos import DIRECTORY
 
 
 def test_parallel_adoptions_create_one_session(cluster, nodes):
@@ -129,9 +51,7 @@ def test_global_logout_covers_later_adoptions_but_not_later_logins(nodes):
 
 def test_oidc_logout_covers_later_adoptions_even_if_it_precedes_the_switch(nodes):
     us = nodes[-1]
-    token = fetch(int(os.environ["PROVIDER_URL"].rsplit(":", 1)[1]), "/logout-token/ended").body
-    form = [("Content-Type", "application/x-www-form-urlencoded")]
-    assert fetch(us.node.api_port, "/oidc/sso/backchannel-logout", form, b"logout_token=" + token).status == 200
+    us.log_out_at_provider("ended")
     now_ms = int(time.time() * 1000)
     assert us.adopt(new_id(), "dee", now_ms, oidc_sid="ended") == REVOKED
     assert us.adopt(new_id(), "dee", now_ms, oidc_sid="other") == {"oidc_sid": "other"}
@@ -170,6 +90,16 @@ def test_forged_id_ends_nothing_while_replicas_are_reachable(nodes):
     session_id = us.call("Create")["sessionId"]
     assert summarize(us.attempt("Revoke", sessionId=f"{session_id}~{'A' * 22}", reason="logout")) == "SESSION_NOT_FOUND"
     assert us.get(session_id) == {}
+
+
+def test_logout_of_an_unknown_id_prevents_its_adoption(nodes):
+    for node in nodes:
+        session_id = new_id()
+        node.attempt("Revoke", sessionId=session_id, reason="logout")
+        wait_until_all_show(nodes, session_id, REVOKED)
+        assert nodes[0].adopt(session_id, "kim") == REVOKED
+    error = nodes[-1].attempt("Revoke", sessionId=new_id(), reason="logout")["error"]
+    assert (error["reason"], list(error["metadata"])) == ("SESSION_NOT_FOUND", ["id_taken_until_ms"])
 
 
 def test_partition_undoes_no_logout_and_no_write(cluster, nodes):

@@ -7,13 +7,16 @@ from typing import Any
 
 from tests.support.cluster import NAMESPACE, Cluster
 from tests.support.processes import Variables, run, run_combined
+from tests.support.shim import Shim
 from tests.support.web import call_api
 
+DAY_S = 86_400
 METRIC = "sojourn_last_backup_timestamp_seconds"
 
 
 class Site(Cluster):
     key_file: Path
+    clock: Shim
 
     def with_key(self, *words: object) -> list[object]:
         return [*self.command, *words, "--key-file", self.key_file]
@@ -56,7 +59,7 @@ class Sites(ExitStack):
         self.directory = directory
         self.started: list[Site] = []
 
-    def start(self, config: str = "", releases: tuple[Path, ...] = ()) -> Site:
+    def start(self, config: str = "", releases: tuple[Path, ...] = (), days_ahead: int | None = None) -> Site:
         """Starts a cluster with one node of each release, or with one node of the build under test."""
         releases = releases or (self.binaries,)
         directory = self.directory / f"site-{len(self.started)}"
@@ -66,6 +69,10 @@ class Sites(ExitStack):
         cluster_key = (self.started[0].nodes[0].directory / "cluster.key").read_bytes()
         for node, release in zip(site.nodes, releases, strict=True):
             (node.directory / "cluster.key").write_bytes(cluster_key)
+            if days_ahead is not None:
+                site.clock = Shim(directory / "clock")
+                site.clock.set_clock_offset(days_ahead * DAY_S)
+                node.launcher = site.clock.launcher
             node.start(release)
         for node in site.nodes:
             node.wait_until_ready()

@@ -1,24 +1,21 @@
 """A restore into a new cluster that applications have already used."""
 
 import json
-import os
 import time
 from types import SimpleNamespace
 
 import pytest
 
+from tests.adoption.api import Api
 from tests.support.polling import wait_until
 from tests.support.provider import running_provider
-from tests.support.web import fetch
 
 REDIS_RULE = '[[redis.prefix]]\nstarts_with = "login:"\nafter_delete = "never"\nprincipal = "user"\n'
 CLOCK_SKEW_S = 0.5
 
 
 def oidc_logout(site, sid):
-    token = fetch(int(os.environ["PROVIDER_URL"].rsplit(":", 1)[1]), f"/logout-token/{sid}").body
-    form = [("Content-Type", "application/x-www-form-urlencoded")]
-    assert fetch(site.nodes[0].api_port, "/oidc/sso/backchannel-logout", form, b"logout_token=" + token).status == 200
+    Api(site, site.nodes[0]).log_out_at_provider(sid)
 
 
 def global_logout(site, user):
@@ -59,6 +56,7 @@ def restored(sites, directory):
         wait_until("logins are not concurrent with the logouts", lambda: time.time() > unambiguous)
         for namespace in ("shop", "cleared"):
             site.cli("policy", "set", namespace, "--idle", "1h")
+        site.cli("policy", "set", "limited", "--sessions-max", "1")
         global_logout(site, "local")
         new = log_everyone_in(site, "new")
         yield SimpleNamespace(site=site, old=old, new=new, backups=backups, counts=site.restore(backups))
@@ -106,6 +104,7 @@ def test_session_that_expired_since_the_backup_displaces_no_other(sites, tmp_pat
         expiry = time.time() + 1
         site.backup(tmp_path)
     with sites.start() as site:
+        site.cli("policy", "set", "shop", "--sessions-max", "2")
         site.log_in("ada", "new")
         wait_until("the session has expired", lambda: time.time() > expiry)
         site.restore(tmp_path)

@@ -55,7 +55,13 @@ test("grpcurl: requests and reflection need a valid API key", async () => {
 });
 
 test("node-to-node, cluster, feed and export services are unreachable", async () => {
-  const served = [DIRECTORY, "sojourn.directory.v1.ErasureService", SESSIONS, TOKENS];
+  const served = [
+    "sojourn.directory.v1.AdoptionService",
+    DIRECTORY,
+    "sojourn.directory.v1.ErasureService",
+    SESSIONS,
+    TOKENS,
+  ];
   const listed = (await output("grpcurl", "-plaintext", ...authorization, address, "list")).split("\n");
   assert.deepEqual(
     listed.filter((name) => name.startsWith("sojourn.")),

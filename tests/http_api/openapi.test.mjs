@@ -55,6 +55,7 @@ test("real requests, responses and errors match the schemas, for every method", 
   const sessions = (name, request, status) => call(paths, `${SESSIONS}/${name}`, request, status);
   const directory = (name, request) => call(paths, `${DIRECTORY}/${name}`, request);
   const erasures = (name, request) => call(paths, `sojourn.directory.v1.ErasureService/${name}`, request);
+  const adoptions = (name, request) => call(paths, `sojourn.directory.v1.AdoptionService/${name}`, request);
   const tokens = (name, request) => call(paths, `${TOKENS}/${name}`, request);
 
   const policy = { idleTimeoutMs: "600000", writeConsistency: "CONSISTENCY_LOCAL_ONE" };
@@ -91,6 +92,8 @@ test("real requests, responses and errors match the schemas, for every method", 
   await directory("EndSession", { ...user, sessionRef, reason: "logout" });
   const ended = await directory("EndAllSessions", user);
   await directory("Receipt", { token: ended.receipt.token });
+  const { loginProof } = await adoptions("IssueLoginProof", user);
+  await adoptions("CheckPreviousSession", { namespace, sessionId: "B".repeat(43), changes, loginProof });
   const erased = await erasures("ErasePrincipal", user);
   await erasures("GetErasureReceipt", { namespace, token: erased.receipt.token });
   await directory("EndNamespace", { namespace });

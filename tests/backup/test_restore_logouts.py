@@ -1,0 +1,131 @@
+"""A restore undoes no logout that it can know, and ends no session that the cluster has."""
+
+import json
+import time
+
+import pytest
+
+from tests.adoption.api import REVOKED, Api, login, new_id
+from tests.backup.sites import DAY_S
+from tests.support.polling import wait_until
+from tests.support.protos import DIRECTORY
+
+CONFIG = "api.adopted_ids_allowed = true\nengine.sweep_interval_ms = 500\n"
+SESSION = json.dumps({"cookie": {"originalMaxAge": None}, "passport": {"user": "ada"}}, separators=(",", ":"))
+RETROACTIVE = ["--absolute", "1h", "--tighten-at-once"]
+
+
+def redis(site, *commands):
+    with site.nodes[0].connect() as connection:
+        return connection.pipeline(commands)
+
+
+def api(site):
+    return Api(site, site.nodes[0])
+
+
+def policy(site):
+    return api(site).call("GetPolicy", DIRECTORY)["policy"]
+
+
+def test_logouts_older_than_their_tombstones_stay_final(sites, tmp_path):
+    live, expired, *deleted = keys = [f"sess:{new_id()}" for _ in range(22)]
+    survivors = [("EXISTS", live), ("EXISTS", expired, *deleted)]
+    with sites.start(CONFIG, days_ahead=0) as site:
+        redis(site, *(("SET", key, SESSION) for key in keys))
+        first = site.backup(tmp_path)["dir"]
+        redis(site, ("DEL", *deleted), ("EXPIRE", expired, 60))
+        second = site.backup(tmp_path)["dir"]
+        site.clock.set_clock_offset(95 * DAY_S)
+        inspections = [("SOJOURN.INSPECT", key) for key in keys[1:]]
+        wait_until("the tombstones are gone", lambda: {it[0] for it in redis(site, *inspections)} == {b"unknown"})
+        counts = site.restore(tmp_path)
+        assert (redis(site, *survivors), counts["ended"]) == ([1, 0], 20)
+    for commands in [[tmp_path], [first, second]]:
+        with sites.start(CONFIG, days_ahead=95) as site:
+            for backups in commands:
+                site.restore(backups)
+            assert redis(site, *survivors) == [1, 0]
+
+
+def test_logout_before_the_restore_is_remembered_through_another_rebuild(sites, tmp_path):
+    live, revoked, *deleted = keys = [f"{prefix}:{new_id()}" for prefix in ["sess", "sess", "sess", "custom"]]
+    with sites.start() as site:
+        native = site.log_in("ada")
+        redis(site, *(("SET", key, SESSION, "EX", 600) for key in keys))
+        site.backup(tmp_path)
+    with sites.start() as site, sites.start() as rebuilt_again:
+        api(site).attempt("Revoke", sessionId=native, reason="logout")
+        api(site).within("redis").attempt("Revoke", sessionId=revoked, reason="logout")
+        assert redis(site, ("DEL", *deleted)) == [0]
+        for cluster in [site, rebuilt_again]:
+            cluster.restore(tmp_path)
+            assert not cluster.is_live(native)
+            assert redis(cluster, *(("EXISTS", key) for key in [live, revoked, *deleted])) == [1, 0, 0, 0]
+            cluster.backup(tmp_path)
+
+
+def test_restored_logouts_end_what_was_adopted_or_imported_first(sites, tmp_path):
+    with sites.start(CONFIG) as site:
+        for namespace in ["shop", "redis"]:
+            site.cli("principal", "logout", "ada", "--namespace", namespace)
+        site.cli("namespace", "logout", "cleared")
+        site.backup(tmp_path)
+    with sites.start(CONFIG) as site:
+        shop = api(site)
+        adopted, renewed, anonymous = (new_id() for _ in range(3))
+        assert shop.adopt(adopted, "ada") == shop.adopt(renewed, "ada") == {}
+        renewed = shop.call("Rotate", sessionId=renewed, changes=login("ada"))["sessionId"]
+        assert shop.within("cleared").adopt(anonymous, "", int(time.time() * 1000)) == {}
+        imported = f"sess:{new_id()}"
+        [[_, version, *_]] = redis(site, ("SOJOURN.INSPECT", imported))
+        assert redis(site, ("SOJOURN.CAS", imported, version, 600_000, "STRING", SESSION)) == [1]
+        later = site.log_in("ada")
+        site.restore(tmp_path)
+        assert [shop.get(adopted), shop.get(renewed), shop.within("cleared").get(anonymous)] == [REVOKED] * 3
+        assert (redis(site, ("EXISTS", imported)), shop.get(later)) == ([0], {})
+
+
+def test_login_proofs_work_across_a_rebuild(sites, tmp_path):
+    with sites.start(CONFIG) as site:
+        earlier = api(site).prove("ada")
+        site.cli("principal", "logout", "ada", "--namespace", "shop")
+        later = api(site).prove("ada")
+        site.backup(tmp_path)
+    with sites.start(CONFIG, days_ahead=1) as site:
+        proofs = [earlier, later, api(site).prove("ada")]
+        site.restore(tmp_path)
+        assert [bool(api(site).check(new_id(), "ada", proof)) for proof in proofs] == [False, True, True]
+
+
+@pytest.mark.parametrize("flags", [RETROACTIVE, ["--sessions-max", "1"]], ids=["timeout", "limit"])
+def test_old_policy_ends_no_live_session(sites, tmp_path, flags):
+    with sites.start() as site:
+        site.cli("policy", "set", "shop", *flags)
+        original = policy(site)
+        site.backup(tmp_path)
+    with sites.start(days_ahead=0) as site:
+        request = {"changes": login("ada"), "idleTimeoutMs": 36_000_000}
+        sessions = [site.call("eu", "Create", **request)["sessionId"] for _ in range(2)]
+        site.clock.set_clock_offset(7_200)
+        assert "were not restored" in site.fails("restore", tmp_path, status=0)
+        assert [api(site).get(it) for it in sessions] == [{}, {}]
+    with sites.start() as site:
+        site.cli("policy", "set", "shop", "--idle", "1h")
+        assert site.restore(tmp_path)["policies_not_tightened"] == 1
+    with sites.start() as site:
+        assert (site.restore(tmp_path)["policies_not_tightened"], policy(site)) == (0, original)
+
+
+def test_old_policy_ends_no_session_of_a_newer_backup(sites, tmp_path):
+    with sites.start() as site:
+        session_id = site.call("eu", "Create", idleTimeoutMs=36_000_000)["sessionId"]
+        site.cli("policy", "set", "shop", *RETROACTIVE)
+        first = site.backup(tmp_path)["dir"]
+        site.cli("policy", "set", "shop", "--absolute", "12h")
+        second = site.backup(tmp_path)["dir"]
+    with sites.start(days_ahead=0) as site:
+        site.clock.set_clock_offset(7_200)
+        site.restore(first)
+        site.restore(second)
+        assert api(site).get(session_id) == {}
