@@ -160,3 +160,14 @@ def test_map_keys_have_only_one_spelling(cluster: Cluster) -> None:
     counters = {"userId": "1", "user_id": "2"}
     created = cluster.call("eu", "Create", changes={"addCounters": counters, "setAuth": None})
     assert created["session"]["counters"] == counters
+
+
+@pytest.mark.parametrize("path", ["/sojourn.session.v1.SessionService/Create", "/unknown"])
+@pytest.mark.parametrize("has_key", [True, False])
+def test_every_response_echoes_a_request_id_of_limited_size(cluster: Cluster, path: str, has_key: bool) -> None:
+    headers = [("Sojourn-Api-Key", cluster.api_key if has_key else ""), ("Content-Type", "application/json")]
+    for sent, echoed in [("a" * 64, "a" * 64), ("a" * 65, None)]:
+        response = fetch(
+            cluster.nodes[0].api_port, path, [*headers, ("Sojourn-Request-Id", sent)], b'{"namespace":"shop"}'
+        )
+        assert response.headers["Sojourn-Request-Id"] == echoed

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
-use http::Request;
+use http::{HeaderName, HeaderValue, Request};
 use hyper::body::Body as _;
 use sojourn_base::transport::{OpenRequest, discard_request_body, is_logout_method};
 use tonic::body::Body;
@@ -13,6 +13,11 @@ use crate::connection::ConnectionState;
 use crate::response::Response;
 use crate::router::oidc_provider_name;
 use crate::server::HttpServer;
+
+/// Lets a client verify that a response belongs to its request, which HTTP/1.1 implies only by their order.
+/// Proxies overwrite the more common `X-Request-Id`.
+const REQUEST_ID: HeaderName = HeaderName::from_static("sojourn-request-id");
+const REQUEST_ID_BYTES_MAX: usize = 64;
 
 /// Starts a request. This is not an `async fn`, because the request must be counted before hyper reads more.
 pub(crate) fn start_request(
@@ -54,6 +59,16 @@ async fn handle(
     connection: Arc<ConnectionState>,
     mut request: Request<Body>,
 ) -> (Response, Body) {
-    let response = server.route(&connection, &mut request).await;
+    let request_id = request_id(&request);
+    let mut response = server.route(&connection, &mut request).await;
+    if let Some(id) = request_id {
+        response.headers_mut().insert(REQUEST_ID, id);
+    }
     (response, request.into_body())
+}
+
+fn request_id(request: &Request<Body>) -> Option<HeaderValue> {
+    let id = request.headers().get(REQUEST_ID).filter(|id| id.len() <= REQUEST_ID_BYTES_MAX)?;
+    // A clone would keep the connection's read buffer alive.
+    HeaderValue::from_bytes(id.as_bytes()).ok()
 }
