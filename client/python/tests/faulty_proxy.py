@@ -22,7 +22,8 @@ class FaultyProxy(ThreadingHTTPServer):
     """Each request consumes one of `faults`. The node applies the request first, unless the fault is a response.
 
     The faults are "drop" (close the connection), "hang", "truncate" (close it within the body), "chunk" (use chunked
-    encoding), and a response as a pair of status and body.
+    encoding), "swap" (exchange the response with another request's), "strip" (omit the request ID, as older nodes
+    do), and a response as a pair of status and body.
     """
 
     def __init__(self, node_url):
@@ -31,6 +32,8 @@ class FaultyProxy(ThreadingHTTPServer):
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.faults = []
         self.requests = []
+        self.swapped = []
+        self.swap = threading.Barrier(2, timeout=DEADLINE_S)
         self.stopped = threading.Event()
         threading.Thread(target=self.serve_forever, args=[POLL_S], daemon=True).start()
 
@@ -44,18 +47,30 @@ class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
 
+    def do_GET(self):
+        self.send_response(200)
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+
     def do_POST(self):
         proxy = self.server
         body = self.rfile.read(int(self.headers["Content-Length"]))
         proxy.requests.append(Request(self.path.split("/")[-1], self.headers, json.loads(body), self.client_address[1]))
         fault = proxy.faults.pop(0) if proxy.faults else None
-        status, content = fault if isinstance(fault, tuple) else self.forward(body)
+        response = (*fault, None) if isinstance(fault, tuple) else self.forward(body)
+        if fault == "swap":
+            proxy.swapped.append(response)
+            proxy.swap.wait()
+            (response,) = (other for other in proxy.swapped if other is not response)
+        status, content, request_id = response
         if fault == "hang":
             proxy.stopped.wait()
         if fault in ("drop", "hang"):
             self.close_connection = True
             return
         self.send_response(status)
+        if request_id and fault != "strip":
+            self.send_header("Sojourn-Request-Id", request_id)
         if fault == "chunk":
             self.send_header("Transfer-Encoding", "chunked")
             content = b"".join(b"%x\r\n%b\r\n" % (len(part), part) for part in (content[:9], content[9:], b""))
@@ -71,7 +86,7 @@ class Handler(BaseHTTPRequestHandler):
         with closing(http.client.HTTPConnection(self.server.node, timeout=DEADLINE_S)) as node:
             node.request("POST", self.path, body, dict(self.headers))
             response = node.getresponse()
-            return response.status, response.read()
+            return response.status, response.read(), response.getheader("Sojourn-Request-Id")
 
     def log_message(self, *_):
         pass

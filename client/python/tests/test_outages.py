@@ -29,15 +29,14 @@ def replicated_session(client):
 
 def test_a_hanging_node(both):
     readers = both([EU, US], attempt_timeout=0.5)
-    counters = both([EU, US])
+    counters = both([EU, US], attempt_timeout=0.5)
     sessions = [replicated_session(client) for client in counters]
     with frozen("eu-1"):
         for reader, counter, session in zip(readers, counters, sessions, strict=True):
             assert reader.update(session.id, {"a": 1}).attributes == {"a": 1}
-            with pytest.raises(sojourn.OutcomeUnknownError):
-                counter.update(session.id, increment={"n": 1}, timeout=0.5)
-            # The client now avoids the node, and the failed increment did not reach the other one.
-            assert counter.update(session.id, increment={"n": 10}).counters == {"n": 10}
+            assert counter.update(session.id, increment={"n": 1}).counters == {"n": 1}
+    for counter, session in zip(counters, sessions, strict=True):
+        assert counter.get(session.id, consistency="all").counters == {"n": 1}
 
 
 def test_a_dead_node_and_its_restart(both):

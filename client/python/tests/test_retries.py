@@ -4,7 +4,7 @@ import json
 import uuid
 
 import pytest
-from support import US
+from support import EU, US
 
 import sojourn
 
@@ -67,6 +67,13 @@ def test_a_rejected_write_is_retried(connect, eu, proxy):
     proxy.faults = [node_error(429, "resource_exhausted", "OVERLOADED"), node_error(503, "unavailable", "NOT_READY")]
     assert connect(proxy.url).update(eu.create().id, increment={"n": 1}).counters == {"n": 1}
     assert len(proxy.requests) == 3
+
+
+@pytest.mark.parametrize("write", ["counter", "global logout"])
+def test_a_proxys_rate_limit_fails_over(connect, eu, proxy, write):
+    proxy.faults = [(429, b"<html>")]
+    NON_IDEMPOTENT_WRITES[write](connect([proxy.url, EU]), eu.create())
+    assert len(proxy.requests) == 1
 
 
 def test_retries_are_limited(connect, proxy):

@@ -4,21 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import Callable, Coroutine
+import socket
+from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
 
-import httpcore
-
-from . import _directory, _http, _httpcore, _sessions, _tokens
+from . import _directory, _http, _sessions, _tokens
 from ._call import Call, Scope
 from ._core import ClientCore
-from ._steps import Attempt, Outcome, Pause, Reply
+from ._httpcore import AsyncConnection
+from ._steps import Attempt, FailureKind, Outcome, Pause, Reply
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
 P = ParamSpec("P")
 T = TypeVar("T")
+# A connection works only in the event loop that opened it.
+_PoolByLoop = dict[asyncio.AbstractEventLoop, _http.IdleConnections[AsyncConnection]]
 
 
 def _awaitable(
@@ -31,7 +33,7 @@ def _awaitable(
     return method
 
 
-class AsyncClient(ClientCore):
+class AsyncClient(ClientCore[_PoolByLoop]):
     """An asyncio client with the methods of `Client`. Tasks and event loops can share one instance."""
 
     create = _awaitable(_sessions.create)
@@ -68,18 +70,19 @@ class AsyncClient(ClientCore):
     async def __aexit__(self, *_exception: object) -> None:
         await self.aclose()
 
-    def _reset_process_state(self) -> None:
-        self._idle: dict[asyncio.AbstractEventLoop, _http.IdleConnections[httpcore.AsyncHTTPConnection]] = {}
+    @staticmethod
+    def _create_pool() -> _PoolByLoop:
+        return {}
 
-    def _idle_connections(self) -> _http.IdleConnections[httpcore.AsyncHTTPConnection]:
-        # A connection works only in the event loop that opened it.
+    def _idle_connections(self) -> _http.IdleConnections[AsyncConnection]:
+        by_loop = self._pool.get()
         running = asyncio.get_running_loop()
-        if running not in self._idle:
-            for loop in self._idle.copy():
+        if running not in by_loop:
+            for loop in by_loop.copy():
                 if loop.is_closed():
-                    self._idle.pop(loop, None)
-            self._idle[running] = _http.IdleConnections()
-        return self._idle[running]
+                    by_loop.pop(loop, None)
+            by_loop[running] = _http.IdleConnections()
+        return by_loop[running]
 
     async def _run(self, call: Call[T]) -> T:
         steps = self._steps(call)
@@ -92,22 +95,41 @@ class AsyncClient(ClientCore):
             outcome = await (asyncio.sleep(step.seconds) if isinstance(step, Pause) else self._send(step))
 
     async def _send(self, attempt: Attempt) -> Outcome:
-        idle = self._idle_connections()
-        connection, expired = idle.take(attempt)
+        connection, expired = self._idle_connections().take(attempt)
         for stale in expired:
             await stale.aclose()
-        if connection is None:
-            connection = httpcore.AsyncHTTPConnection(
-                _httpcore.origin(attempt.node), self._tls, _http.KEEPALIVE_SECONDS
-            )
-        body = bytearray()
+        if connection is not None:
+            return await self._exchange(connection, attempt)
         try:
-            async with connection.stream(**_httpcore.request(attempt)) as response:
-                async for chunk in response.aiter_stream():
-                    _http.append_chunk(body, chunk, attempt)
-        except _httpcore.TRANSPORT_ERRORS as error:
-            return _httpcore.failure(error)
+            resolved = await _resolve(attempt)
+        except (OSError, asyncio.TimeoutError) as error:
+            return _http.not_sent(error)
+        outcome: Outcome = _http.NO_ADDRESS
+        for address, share in self._addresses.in_order(attempt, resolved):
+            outcome = await self._exchange(AsyncConnection(address, share, self._tls), share)
+            if isinstance(outcome, Reply) or outcome.kind is not FailureKind.NOT_SENT:
+                break
+        return outcome
+
+    async def _exchange(self, connection: AsyncConnection, attempt: Attempt) -> Outcome:
+        idle = self._idle_connections()
+        try:
+            outcome = await connection.exchange(attempt)
         finally:
             if not idle.offer(attempt.node, connection):
                 await connection.aclose()
-        return Reply(response.status, bytes(body))
+        if _http.discredits_address(outcome):
+            self._addresses.record_failure(attempt.node, connection.address)
+            for suspect in idle.drain(attempt.node):
+                await suspect.aclose()
+        return outcome
+
+
+async def _resolve(attempt: Attempt) -> Sequence[tuple[Any, ...]]:
+    node = attempt.node
+    try:
+        # An IP address must not wait for the event loop's thread pool, which may be busy or lost in a fork.
+        return socket.getaddrinfo(node.host, node.port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+    except socket.gaierror:
+        lookup = asyncio.get_running_loop().getaddrinfo(node.host, node.port, type=socket.SOCK_STREAM)
+        return await asyncio.wait_for(lookup, _http.time_left(attempt.connect_deadline))

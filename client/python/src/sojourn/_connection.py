@@ -12,7 +12,7 @@ import time
 from typing import Any, cast
 
 from . import _http
-from ._steps import Attempt, Failure, FailureKind, Outcome, Reply
+from ._steps import REQUEST_ID_HEADER, Attempt, Failure, FailureKind, Outcome, Reply
 
 _CHUNK_BYTES = 64 * 1024
 # `select` cannot watch high file descriptors, and Windows has no `poll`.
@@ -22,12 +22,15 @@ _OTHER_HEADERS = rb"(?:(?!content-length:|transfer-encoding:|connection:)[a-z-]+
 _PLAIN_HEAD = re.compile(
     rb"HTTP/1\.1 200 OK\r\n%bcontent-length: (\d{1,5})\r\n%b\r\n" % (_OTHER_HEADERS, _OTHER_HEADERS)
 )
+_ECHOED_ID = re.compile(f"\n{REQUEST_ID_HEADER}:(.*)")
 
 
-def plain_body(received: bytes) -> bytes | None:
+def plain_body(received: bytes, attempt: Attempt) -> bytes | None:
     """The fast path: returns the body of a node's usual, complete response. `http.client` parses all others."""
     head = _PLAIN_HEAD.match(received)
-    return received[head.end() :] if head and head.end() + int(head[1]) == len(received) else None
+    if not head or head.end() + int(head[1]) != len(received):
+        return None
+    return None if _http.is_misdelivered(attempt, _ECHOED_ID.findall(head[0].decode())) else received[head.end() :]
 
 
 class _ResponseStream(io.RawIOBase):
@@ -51,10 +54,11 @@ class _ResponseStream(io.RawIOBase):
 
 
 class BlockingConnection:
-    def __init__(self, attempt: Attempt, tls: ssl.SSLContext | None) -> None:
-        """Connects to the attempt's node, or raises `OSError`."""
+    def __init__(self, address: str, attempt: Attempt, tls: ssl.SSLContext | None) -> None:
+        """Connects to one address of the attempt's node, or raises `OSError`."""
         node = attempt.node
-        self._socket = socket.create_connection((node.host, node.port), _http.time_left(attempt.connect_deadline))
+        self.address = address
+        self._socket = socket.create_connection((address, node.port), _http.time_left(attempt.connect_deadline))
         try:
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if node.scheme == "https":
@@ -92,7 +96,7 @@ class BlockingConnection:
     def _write(self, attempt: Attempt) -> None:
         # The client has validated every header value that comes from its caller.
         headers = "".join([f"{name}: {value}\r\n" for name, value in attempt.headers.items()])
-        head = f"POST /{attempt.method} HTTP/1.1\r\n{headers}Content-Length: {len(attempt.body)}\r\n\r\n"
+        head = f"{attempt.http_method} {attempt.path} HTTP/1.1\r\n{headers}Content-Length: {len(attempt.body)}\r\n\r\n"
         self._socket.settimeout(_http.time_left(attempt.deadline))
         try:
             self._socket.sendall(head.encode() + attempt.body)
@@ -100,15 +104,17 @@ class BlockingConnection:
             # A node that rejects an oversized request responds, and hangs up without reading the rest.
             return
 
-    def _read(self, attempt: Attempt) -> Reply:
+    def _read(self, attempt: Attempt) -> Outcome:
         self._socket.settimeout(_http.time_left(attempt.deadline))
         received = self._socket.recv(_CHUNK_BYTES)
-        if (content := plain_body(received)) is not None:
+        if (content := plain_body(received, attempt)) is not None:
             self._reusable_until = time.monotonic() + _http.KEEPALIVE_SECONDS
             return Reply(200, content)
         stream = _ResponseStream(received, self._socket, attempt.deadline)
         response = http.client.HTTPResponse(cast(socket.socket, stream))
         response.begin()
+        if _http.is_misdelivered(attempt, response.headers.get_all(REQUEST_ID_HEADER, ())):
+            return _http.MISDELIVERED
         body = bytearray()
         while chunk := response.read(_CHUNK_BYTES):
             _http.append_chunk(body, chunk, attempt)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
+from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from typing import TypeVar
+from typing import Generic, TypeVar
 
 from . import _config as config
 from . import _decode as decode
 from . import _encode as encode
+from ._addresses import Addresses
 from ._call import Call, Effect, Scope
 from ._causal import CausalTokens
 from ._encode import Message
@@ -20,11 +22,12 @@ from .errors import ConfigurationError, ConsistencyNotReachedError, InvalidRespo
 from .models import Duration
 
 T = TypeVar("T")
+Pool = TypeVar("Pool")
 
 _RETRIES_MAX = 100
 
 
-class ClientCore(ProcessLocal):
+class ClientCore(ABC, Generic[Pool]):
     def __init__(
         self,
         url: str | Sequence[str] | None = None,
@@ -58,7 +61,13 @@ class ClientCore(ProcessLocal):
         self._scope = Scope(config.namespace(namespace), CausalTokens())
         self._tls = config.tls_context(ca_file, endpoints)
         self._nodes = Nodes(endpoints)
-        super().__init__()
+        self._addresses = Addresses()
+        self._pool = ProcessLocal(self._create_pool)
+
+    @staticmethod
+    @abstractmethod
+    def _create_pool() -> Pool:
+        """Creates the container for one process's idle connections."""
 
     @property
     def namespace(self) -> str:

@@ -1,31 +1,28 @@
-"""Resets locks and connections in the child process after a fork."""
+"""Gives each process its own locks, threads and connections."""
 
 from __future__ import annotations
 
 import os
-import weakref
-from abc import ABC, abstractmethod
+from collections.abc import Callable
+from typing import Generic, TypeVar
+
+T = TypeVar("T")
 
 
-class ProcessLocal(ABC):
-    """An object with state that a child process must not share with its parent."""
+class ProcessLocal(Generic[T]):
+    """A value that each process creates at its first use.
 
-    def __init__(self) -> None:
-        self._reset_process_state()
-        _instances.add(self)
+    It checks the process ID every time, because servers such as uWSGI fork without running Python's fork hooks.
+    """
 
-    @abstractmethod
-    def _reset_process_state(self) -> None:
-        """Creates that state. Runs at construction, and in the child after each fork."""
+    def __init__(self, create: Callable[[], T]) -> None:
+        self._create = create
+        # A child keeps its parent's value unused. Finalizing it could close file descriptors that were since reused.
+        self._by_process: dict[int, T] = {}
 
-
-_instances: weakref.WeakSet[ProcessLocal] = weakref.WeakSet()
-
-
-def _reset_all() -> None:
-    for instance in _instances:
-        instance._reset_process_state()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_reset_all)
+    def get(self) -> T:
+        process = os.getpid()
+        if process not in self._by_process:
+            # Racing threads agree on one value without a lock, which a fork could copy while it is held.
+            self._by_process.setdefault(process, self._create())
+        return self._by_process[process]

@@ -5,11 +5,11 @@ from __future__ import annotations
 import contextlib
 import time
 from collections import defaultdict, deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Generic, Protocol, TypeVar
 
 from ._config import Endpoint
-from ._steps import Attempt
+from ._steps import Attempt, Failure, FailureKind, Outcome
 from .errors import InvalidResponseError
 
 IDLE_CONNECTIONS_MAX = 32
@@ -17,6 +17,23 @@ IDLE_CONNECTIONS_MAX = 32
 KEEPALIVE_SECONDS = 20.0
 # A batch of 256 sessions of the default maximum size, in JSON.
 RESPONSE_BYTES_MAX = 128 * 1024 * 1024
+
+MISDELIVERED = Failure(FailureKind.MISDELIVERED, "check the proxies in front of the node")
+NO_ADDRESS = Failure(FailureKind.NOT_SENT, "the host name has no address")
+
+
+def is_misdelivered(attempt: Attempt, echoed_ids: Iterable[str]) -> bool:
+    """Older nodes and a proxy's own errors echo no ID. Behind a proxy, they can share a connection with newer nodes."""
+    return any(echoed.strip() != attempt.request_id for echoed in echoed_ids)
+
+
+def not_sent(error: Exception) -> Failure:
+    return Failure(FailureKind.NOT_SENT, str(error) or type(error).__name__)
+
+
+def discredits_address(outcome: Outcome) -> bool:
+    """Whether the other connections to the same address would probably fail in the same way."""
+    return isinstance(outcome, Failure) and outcome.kind in (FailureKind.TIMED_OUT, FailureKind.MISDELIVERED)
 
 
 def time_left(deadline: float) -> float:
@@ -69,8 +86,9 @@ class IdleConnections(Generic[Connection]):
             idle.append(connection)
         return is_kept
 
-    def drain(self) -> Iterator[Connection]:
-        for idle in self._by_node.copy().values():
+    def drain(self, node: Endpoint | None = None) -> Iterator[Connection]:
+        """Removes the connections to one node, or to all."""
+        for idle in self._by_node.copy().values() if node is None else [self._by_node[node]]:
             with contextlib.suppress(IndexError):
                 while True:
                     yield idle.pop()

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+import ssl
 from typing import Any
 
 import httpcore
 
-from ._config import Endpoint
-from ._http import time_left
-from ._steps import Attempt, Failure, FailureKind
+from . import _http
+from ._steps import REQUEST_ID_HEADER, Attempt, Failure, FailureKind, Outcome, Reply
 
-TRANSPORT_ERRORS = (httpcore.NetworkError, httpcore.TimeoutException, httpcore.RemoteProtocolError, OSError)
+_TRANSPORT_ERRORS = (httpcore.NetworkError, httpcore.TimeoutException, httpcore.RemoteProtocolError, OSError)
 
 
 class _Timeouts:
@@ -20,28 +20,50 @@ class _Timeouts:
         self._attempt = attempt
 
     def get(self, phase: str, _default: None = None) -> float:
-        return time_left(self._attempt.connect_deadline if phase == "connect" else self._attempt.deadline)
+        return _http.time_left(self._attempt.connect_deadline if phase == "connect" else self._attempt.deadline)
 
 
-def origin(node: Endpoint) -> httpcore.Origin:
-    return httpcore.Origin(node.scheme.encode(), node.host.encode(), node.port)
+class AsyncConnection(httpcore.AsyncHTTPConnection):
+    """A keep-alive connection to one address of a node. Its first exchange connects."""
+
+    def __init__(self, address: str, attempt: Attempt, tls: ssl.SSLContext | None) -> None:
+        origin = httpcore.Origin(attempt.node.scheme.encode(), address.encode(), attempt.node.port)
+        super().__init__(origin, tls, _http.KEEPALIVE_SECONDS)
+        self.address = address
+
+    async def exchange(self, attempt: Attempt) -> Outcome:
+        body = bytearray()
+        try:
+            async with self.stream(**_request(self.address, attempt)) as response:
+                if _http.is_misdelivered(attempt, _echoed_ids(response)):
+                    # httpcore closes a connection whose response was not read.
+                    return _http.MISDELIVERED
+                async for chunk in response.aiter_stream():
+                    _http.append_chunk(body, chunk, attempt)
+        except _TRANSPORT_ERRORS as error:
+            return _failure(error)
+        return Reply(response.status, bytes(body))
 
 
-def request(attempt: Attempt) -> dict[str, Any]:
-    """Returns the arguments for a connection's `stream` method."""
+def _request(address: str, attempt: Attempt) -> dict[str, Any]:
     node = attempt.node
     return {
-        "method": "POST",
-        "url": httpcore.URL(scheme=node.scheme, host=node.host, port=node.port, target=f"/{attempt.method}"),
+        "method": attempt.http_method,
+        "url": httpcore.URL(scheme=node.scheme, host=address, port=node.port, target=attempt.path),
         "headers": attempt.headers,
         "content": attempt.body,
-        "extensions": {"timeout": _Timeouts(attempt)},
+        # The certificate is verified against this name too.
+        "extensions": {"timeout": _Timeouts(attempt), "sni_hostname": node.host},
     }
 
 
-def failure(error: Exception) -> Failure:
+def _echoed_ids(response: httpcore.Response) -> list[str]:
+    return [value.decode("latin-1") for name, value in response.headers if name.lower().decode() == REQUEST_ID_HEADER]
+
+
+def _failure(error: Exception) -> Failure:
     if isinstance(error, httpcore.ConnectError | httpcore.ConnectTimeout):
-        return Failure(FailureKind.NOT_SENT, str(error) or type(error).__name__)
+        return _http.not_sent(error)
     # The message of a protocol error can quote the response, so report only its type.
     is_timeout = isinstance(error, httpcore.TimeoutException | TimeoutError)
     return Failure(FailureKind.TIMED_OUT if is_timeout else FailureKind.CONNECTION_LOST, type(error).__name__)

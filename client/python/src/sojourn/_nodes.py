@@ -20,6 +20,9 @@ class Nodes:
         self._endpoints = endpoints
         self._failed_at: dict[Endpoint, float] = {}
 
+    def __len__(self) -> int:
+        return len(self._endpoints)
+
     def in_order(self, *, may_probe: bool) -> Sequence[Endpoint]:
         """After each cooldown, one request that `may_probe` tries a failed node in its usual position."""
         if not self._failed_at:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import random
 import time
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from . import _decode as decode
@@ -12,13 +13,14 @@ from . import _encode as encode
 from ._call import Call, Effect
 from ._config import Endpoint
 from ._nodes import Nodes
-from ._steps import Attempt, Failure, FailureKind, Outcome, Pause, Reply, Steps
+from ._steps import REQUEST_ID_HEADER, Attempt, Failure, FailureKind, Outcome, Pause, Reply, Steps
 from .errors import (
     ConsistencyNotReachedError,
     DeadlineExceededError,
     InvalidResponseError,
     NotYetError,
     OutcomeUnknownError,
+    OverloadedError,
     SojournError,
     UnavailableError,
 )
@@ -31,6 +33,12 @@ _RESPONSE_MARGIN_SECONDS = 0.25
 _RESEND_WINDOW_SECONDS = 10.0
 _OUTCOME_UNKNOWN_REASONS = ("", "TIMED_OUT", "STORE_FAILED")
 _UNHEALTHY_NODE_REASONS = ("", "NOT_READY", "OVERLOADED", "STORE_FAILED", "AUDIT_FAILED")
+_ERROR_BY_FAILURE = {FailureKind.TIMED_OUT: DeadlineExceededError, FailureKind.MISDELIVERED: InvalidResponseError}
+# Every release serves this path from memory, and it needs no grant.
+_LIVENESS_PATH = "/.well-known/jwks.json"
+_GATEWAY_ERROR_STATUSES = (502, 503, 504)
+# Forked workers would share the state of the default generator, and all retry at the same time.
+_jitter = random.SystemRandom()
 
 
 @dataclass(frozen=True)
@@ -64,14 +72,18 @@ class RetryingRequest:
         for round_number in range(self._settings.retries + 1):
             if round_number > 0:
                 backoff = min(_BACKOFF_BASE_SECONDS * 2 ** (round_number - 1), _BACKOFF_MAX_SECONDS)
-                delay = reported.retry_after + backoff * random.uniform(0.5, 1)
+                delay = reported.retry_after + backoff * _jitter.uniform(0.5, 1)
                 if time.monotonic() + delay >= self._deadline:
                     break
                 yield Pause(delay)
-            for node in self._nodes.in_order(may_probe=not self._uses_whole_timeout):
-                if time.monotonic() >= self._deadline:
+            nodes = self._nodes.in_order(may_probe=not self._uses_whole_timeout)
+            for node in nodes:
+                remaining = self._deadline - time.monotonic()
+                if remaining <= 0:
                     break
-                outcome = yield from self._try_node(node, self._settings.attempt_timeout * 2**round_number)
+                # However short the deadline is, a silent node leaves time for the next one.
+                share = remaining if node is nodes[-1] else remaining / 2
+                outcome = yield from self._try_node(node, min(self._settings.attempt_timeout * 2**round_number, share))
                 if isinstance(outcome, Reply) and outcome.status == 200:
                     self._nodes.record_success(node)
                     return outcome.body
@@ -90,36 +102,57 @@ class RetryingRequest:
         raise reported
 
     def _try_node(self, node: Endpoint, timeout: float) -> Steps[Outcome]:
+        has_alternative = len(self._nodes) > 1 or self._settings.load_balanced
+        if (
+            self._uses_whole_timeout
+            and has_alternative
+            and (failure := (yield from self._check_liveness(node, timeout)))
+        ):
+            return failure
         started = time.monotonic()
-        outcome = yield from self._send(node, timeout, needs_new_connection=False)
-        is_lost = isinstance(outcome, Failure) and outcome.kind is FailureKind.CONNECTION_LOST
+        outcome = yield from _send(self._attempt(node, timeout, needs_new_connection=False))
+        is_lost = _is_connection_lost(outcome)
         is_in_time = time.monotonic() < min(started + _RESEND_WINDOW_SECONDS, self._deadline)
         if not (is_lost and is_in_time) or (self._settings.load_balanced and not self._is_idempotent):
             return outcome
         # The node may just have closed a keep-alive connection. If it accepts a new one immediately, it has not
         # restarted, and still knows the idempotency key. A later retry would lack that assurance.
         self._may_be_applied = self._call.effect is not Effect.READ
-        return (yield from self._send(node, timeout, needs_new_connection=True))
+        return (yield from _send(self._attempt(node, timeout, needs_new_connection=True)))
 
-    def _send(self, node: Endpoint, timeout: float, *, needs_new_connection: bool) -> Steps[Outcome]:
+    def _check_liveness(self, node: Endpoint, timeout: float) -> Steps[Failure | None]:
+        """Detects a hanging node while the request can still go elsewhere."""
+        attempt = self._attempt(node, timeout, needs_new_connection=False)
+        check = replace(attempt, http_method="GET", path=_LIVENESS_PATH, body=b"", deadline=attempt.connect_deadline)
+        outcome = yield from _send(check)
+        if _is_connection_lost(outcome):
+            outcome = yield from _send(replace(check, needs_new_connection=True))
+        if isinstance(outcome, Reply):
+            is_down = outcome.status in _GATEWAY_ERROR_STATUSES
+            return Failure(FailureKind.NOT_SENT, f"HTTP status {outcome.status}") if is_down else None
+        return outcome if outcome.kind is FailureKind.NOT_SENT else Failure(FailureKind.NOT_SENT, outcome.kind.value)
+
+    def _attempt(self, node: Endpoint, timeout: float, *, needs_new_connection: bool) -> Attempt:
         now = time.monotonic()
         connect_deadline = min(now + timeout, self._deadline)
         deadline = self._deadline if self._uses_whole_timeout else connect_deadline
         node_timeout = deadline - now - min((deadline - now) / 5, _RESPONSE_MARGIN_SECONDS)
+        # A fork would duplicate a counter.
+        request_id = os.urandom(12).hex()
         headers = {
             "Host": node.authority,
             "Authorization": f"Bearer {self._settings.api_key}",
             "Content-Type": "application/json",
             "Connect-Protocol-Version": "1",
             "Connect-Timeout-Ms": str(max(int(node_timeout * 1000), 1)),
+            REQUEST_ID_HEADER: request_id,
         }
         if traceparent := self._call.options.get("traceparent"):
             headers["traceparent"] = traceparent
-        outcome = yield Attempt(
-            node, self._call.method, headers, self._body, connect_deadline, deadline, needs_new_connection
+        path = f"/{self._call.method}"
+        return Attempt(
+            node, "POST", path, request_id, headers, self._body, connect_deadline, deadline, needs_new_connection
         )
-        assert outcome is not None, "only a pause has no outcome"
-        return outcome
 
     def _retryable_error(self, node: Endpoint, outcome: Outcome) -> SojournError:
         """Returns the error of a failed attempt if another attempt is safe and useful. Otherwise raises it."""
@@ -128,9 +161,12 @@ class RetryingRequest:
             self._nodes.record_failure(node)
         else:
             self._nodes.record_success(node)
+        if isinstance(outcome, Failure) and outcome.kind is FailureKind.MISDELIVERED:
+            # A retry would hide that something on the path gives sessions to the wrong requests.
+            raise error if self._call.effect is Effect.READ else _outcome_unknown(error)
         is_retryable = isinstance(error, UnavailableError)
-        was_sent = isinstance(outcome, Reply) or outcome.kind is not FailureKind.NOT_SENT
-        if is_retryable and was_sent and error.reason in _OUTCOME_UNKNOWN_REASONS:
+        was_admitted = outcome.status != 429 if isinstance(outcome, Reply) else outcome.kind is not FailureKind.NOT_SENT
+        if is_retryable and was_admitted and error.reason in _OUTCOME_UNKNOWN_REASONS:
             self._may_be_applied = self._call.effect is not Effect.READ
         if self._may_be_applied and not self._is_idempotent and not isinstance(error, ConsistencyNotReachedError):
             # The next node may be in another region, which does not know the idempotency key.
@@ -140,15 +176,27 @@ class RetryingRequest:
         return error
 
 
+def _send(attempt: Attempt) -> Steps[Outcome]:
+    outcome = yield attempt
+    assert outcome is not None, "only a pause has no outcome"
+    return outcome
+
+
+def _is_connection_lost(outcome: Outcome) -> bool:
+    return isinstance(outcome, Failure) and outcome.kind is FailureKind.CONNECTION_LOST
+
+
 def _error(node: Endpoint, outcome: Outcome) -> SojournError:
     if isinstance(outcome, Failure):
-        error_type = DeadlineExceededError if outcome.kind is FailureKind.TIMED_OUT else UnavailableError
+        error_type = _ERROR_BY_FAILURE.get(outcome.kind, UnavailableError)
         return error_type(f"{node.authority}: {outcome.kind.value} ({outcome.detail})")
     if error := decode.response(outcome.body, decode.error):
         return error
     # A proxy generated this response, possibly after it had forwarded the request.
     message = f"{node.authority} responded with HTTP status {outcome.status} and no Sojourn error"
-    is_transient = outcome.status >= 500 or outcome.status in (408, 429)
+    if outcome.status == 429:
+        return OverloadedError(message)
+    is_transient = outcome.status >= 500 or outcome.status == 408
     return UnavailableError(message) if is_transient else InvalidResponseError(message)
 
 

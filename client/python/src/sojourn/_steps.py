@@ -11,13 +11,17 @@ from ._config import Endpoint
 
 T = TypeVar("T")
 
+REQUEST_ID_HEADER = "sojourn-request-id"
+
 
 @dataclass(slots=True)
 class Attempt:
     """Send one HTTP request. The deadlines are values of `time.monotonic`."""
 
     node: Endpoint
-    method: str
+    http_method: str
+    path: str
+    request_id: str
     headers: dict[str, str] = field(repr=False)
     body: bytes = field(repr=False)
     connect_deadline: float
@@ -40,6 +44,7 @@ class FailureKind(enum.Enum):
     NOT_SENT = "cannot connect"
     CONNECTION_LOST = "the connection was lost"
     TIMED_OUT = "no response in time"
+    MISDELIVERED = "the response belongs to another request"
 
 
 @dataclass(frozen=True)

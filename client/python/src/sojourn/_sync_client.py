@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import socket
 import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar, cast
@@ -11,7 +12,7 @@ from . import _directory, _http, _sessions, _tokens
 from ._call import Call, Scope
 from ._connection import BlockingConnection
 from ._core import ClientCore
-from ._steps import Attempt, Failure, FailureKind, Outcome, Pause
+from ._steps import Attempt, Failure, Outcome, Pause
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -28,7 +29,7 @@ def _blocking(build: Callable[Concatenate[Scope, P], Call[T]]) -> Callable[Conca
     return method
 
 
-class Client(ClientCore):
+class Client(ClientCore[_http.IdleConnections[BlockingConnection]]):
     """A blocking client. Share one instance between all threads. It remains usable after a fork."""
 
     create = _blocking(_sessions.create)
@@ -56,7 +57,7 @@ class Client(ClientCore):
 
     def close(self) -> None:
         """Closes the idle connections. A later request opens a new one."""
-        for connection in self._idle.drain():
+        for connection in self._pool.get().drain():
             connection.close()
 
     def __enter__(self) -> Self:
@@ -65,8 +66,9 @@ class Client(ClientCore):
     def __exit__(self, *_exception: object) -> None:
         self.close()
 
-    def _reset_process_state(self) -> None:
-        self._idle: _http.IdleConnections[BlockingConnection] = _http.IdleConnections()
+    @staticmethod
+    def _create_pool() -> _http.IdleConnections[BlockingConnection]:
+        return _http.IdleConnections()
 
     def _run(self, call: Call[T]) -> T:
         steps = self._steps(call)
@@ -83,16 +85,33 @@ class Client(ClientCore):
                 outcome = self._send(step)
 
     def _send(self, attempt: Attempt) -> Outcome:
-        connection, expired = self._idle.take(attempt)
+        idle = self._pool.get()
+        reused, expired = idle.take(attempt)
         for stale in expired:
             stale.close()
-        if connection is None:
-            try:
-                connection = BlockingConnection(attempt, self._tls)
-            except OSError as error:
-                return Failure(FailureKind.NOT_SENT, str(error) or type(error).__name__)
+        connection = reused or self._connect(attempt)
+        if isinstance(connection, Failure):
+            return connection
         try:
-            return connection.exchange(attempt)
+            outcome = connection.exchange(attempt)
         finally:
-            if not self._idle.offer(attempt.node, connection):
+            if not idle.offer(attempt.node, connection):
                 connection.close()
+        if _http.discredits_address(outcome):
+            self._addresses.record_failure(attempt.node, connection.address)
+            for suspect in idle.drain(attempt.node):
+                suspect.close()
+        return outcome
+
+    def _connect(self, attempt: Attempt) -> BlockingConnection | Failure:
+        try:
+            resolved = socket.getaddrinfo(attempt.node.host, attempt.node.port, type=socket.SOCK_STREAM)
+        except OSError as error:
+            return _http.not_sent(error)
+        failure = _http.NO_ADDRESS
+        for address, share in self._addresses.in_order(attempt, resolved):
+            try:
+                return BlockingConnection(address, share, self._tls)
+            except OSError as error:
+                failure = _http.not_sent(error)
+        return failure

@@ -133,4 +133,4 @@ class InternalError(SojournError):
 
 
 class InvalidResponseError(SojournError):
-    """The response is not from a Sojourn node, or cannot be decoded. A write may have been applied."""
+    """The response is not a node's response to this request, or cannot be decoded. A write may have been applied."""

@@ -29,17 +29,14 @@ class PreviousEngineError(NotYetError):
     """The previous engine failed or timed out, so its sessions may be alive."""
 
 
-class PreviousEngine(ProcessLocal):
+class PreviousEngine:
     def __init__(self, store_class: type[Any], switch_at: datetime, timeout: float | None) -> None:
         self.store_class = store_class
         self.switch_at = switch_at
         self._timeout = timeout
-        super().__init__()
-
-    def _reset_process_state(self) -> None:
-        self._threads = ThreadPoolExecutor(_THREADS_MAX, "sojourn-previous-engine")
+        self._threads = ProcessLocal(lambda: ThreadPoolExecutor(_THREADS_MAX, "sojourn-previous-engine"))
         # Keeps the executor's queue from growing while the engine hangs.
-        self._free_threads = threading.Semaphore(_THREADS_MAX)
+        self._free_threads = ProcessLocal(lambda: threading.Semaphore(_THREADS_MAX))
 
     @property
     def is_in_use(self) -> bool:
@@ -126,8 +123,8 @@ class PreviousEngine(ProcessLocal):
                 close_old_connections()
 
         deadline = time.monotonic() + timeout
-        if not self._free_threads.acquire(timeout=timeout):
+        if not self._free_threads.get().acquire(timeout=timeout):
             raise TimeoutError
-        future = self._threads.submit(run)
-        future.add_done_callback(lambda _: self._free_threads.release())
+        future = self._threads.get().submit(run)
+        future.add_done_callback(lambda _: self._free_threads.get().release())
         return future.result(deadline - time.monotonic())

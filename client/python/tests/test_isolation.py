@@ -1,0 +1,118 @@
+"""No request gets another request's response, whatever a fork or a proxy does."""
+
+import ctypes
+import os
+import signal
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timezone
+from unittest import mock
+
+import pytest
+from support import DEADLINE_S, EU, PATIENT
+
+import sojourn
+
+
+def in_child(action):
+    """Forks as uWSGI does, without Python's hooks, and returns the `repr` of the action's result."""
+    reader, writer = os.pipe()
+    child = ctypes.PyDLL(None).fork()
+    if child == 0:
+        try:
+            signal.alarm(DEADLINE_S)
+            os.write(writer, repr(action()).encode())
+        finally:
+            os._exit(0)
+    os.close(writer)
+    os.waitpid(child, 0)
+    with open(reader) as result:
+        return result.read() or pytest.fail("the child failed or hung")
+
+
+@pytest.fixture
+def client(namespace):
+    with sojourn.Client(EU, namespace=namespace, **PATIENT) as client:
+        yield client
+
+
+def local_ports(proxy):
+    return [request.client_port for request in proxy.requests]
+
+
+def test_a_child_shares_no_connection_key_or_request_id(connect, proxy):
+    client = connect(proxy.url)
+    client.create()
+    for _ in range(2):
+        in_child(client.create)
+    client.create()
+    before, *children, after = local_ports(proxy)
+    assert len({before, *children}) == 3
+    assert after == before
+    assert len({request.message["options"]["idempotencyKey"] for request in proxy.requests}) == 4
+    assert len({request.headers["Sojourn-Request-Id"] for request in proxy.requests}) == 4
+
+
+def test_a_child_inherits_no_held_lock(client):
+    session = client.create()
+    tokens = client._scope.tokens
+    remembered = tokens._tokens
+
+    def fork_while_locked(*key):
+        tokens._tokens = remembered
+        in_child(lambda: client.get(session.id))
+        return remembered.get(*key)
+
+    tokens._tokens = mock.Mock(get=fork_while_locked)
+    client.get(session.id)
+
+
+def test_children_back_off_for_different_times(proxy):
+    client = sojourn.Client(proxy.url, **PATIENT)
+
+    def backoff():
+        with mock.patch("time.sleep") as sleep:
+            client.create()
+        return sleep.call_args
+
+    proxy.faults = [(503, b""), None] * 2
+    assert in_child(backoff) != in_child(backoff)
+
+
+def test_a_child_has_its_own_threads_for_the_previous_engine():
+    from sojourn.django._previous import PreviousEngine
+
+    engine = PreviousEngine(object, datetime.now(timezone.utc), DEADLINE_S)
+    with mock.patch("sojourn.django._previous.close_old_connections"):
+        assert engine._run(os.getpid) == os.getpid()
+        assert in_child(lambda: engine._run(os.getppid)) == str(os.getpid())
+
+
+def swapped(proxy, *requests):
+    """Returns the types of the errors of two requests whose responses the proxy swaps."""
+    proxy.faults = ["swap", "swap"]
+    with ThreadPoolExecutor() as pool:
+        return [type(future.exception()) for future in [pool.submit(request) for request in requests]]
+
+
+def test_swapped_reads_fail_and_close_their_connections(connect, client, proxy):
+    first, second = connect(proxy.url), connect(proxy.url)
+    ada, bob = client.create(login="ada"), client.create(login="bob")
+    assert swapped(proxy, lambda: first.get(ada.id), lambda: second.get(bob.id)) == [sojourn.InvalidResponseError] * 2
+    assert first.get(ada.id).login.principal == "ada"
+    assert len(set(local_ports(proxy))) == 3
+
+
+def test_another_requests_error_neither_logs_out_nor_denies_a_write(connect, client, proxy):
+    first, second = connect(proxy.url), connect(proxy.url)
+    live, ended = client.create(), client.create()
+    client.revoke(ended.id)
+    errors = swapped(proxy, lambda: first.update(live.id, {"a": 1}), lambda: second.get(ended.id))
+    assert errors == [sojourn.OutcomeUnknownError, sojourn.InvalidResponseError]
+
+
+def test_older_and_newer_nodes_can_share_a_connection(connect, proxy):
+    client = connect(proxy.url)
+    proxy.faults = [None, "strip", None]
+    for _ in range(3):
+        client.create()
+    assert len(set(local_ports(proxy))) == 1
