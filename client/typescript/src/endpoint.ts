@@ -1,7 +1,8 @@
+import { randomUUID } from "node:crypto";
 import type { Config } from "./config.js";
 import { errorFromWire, type WireError } from "./error-mapping.js";
-import { SojournError, UnavailableError } from "./errors.js";
-import type { Connection, Exchange, Handshake } from "./http/connection.js";
+import { RateLimitedError, SojournError, UnavailableError } from "./errors.js";
+import { type Connection, type Exchange, type Handshake, MisdeliveryError } from "./http/connection.js";
 import { Pool } from "./http/pool.js";
 import { ProtocolError } from "./http/response-parser.js";
 
@@ -23,6 +24,8 @@ export interface Failure {
   mayHaveBeenApplied: boolean;
   /** True if the node had closed the idle connection that the attempt reused. */
   wasConnectionStale?: boolean;
+  /** True if the response belonged to another request. */
+  wasMisdelivered?: boolean;
 }
 
 export type Outcome = { response: unknown } | Failure;
@@ -58,13 +61,15 @@ export class Endpoint {
       const timeOut = (): void => {
         const error = this.#unavailable("deadline_exceeded", "TIMED_OUT", "did not respond in time");
         settle({ error, mayHaveBeenApplied: isSent });
-        if (connection) connection.close();
+        if (connection) connection.abandon();
         else this.#pool.cancel(exchange);
       };
       const timer = setTimeout(timeOut, timeoutMs);
       const continueTimer = continueTimeoutMs < timeoutMs ? setTimeout(timeOut, continueTimeoutMs) : undefined;
+      const requestId = randomUUID();
       const exchange: Exchange = {
-        head: this.#head(attempt),
+        head: this.#head(attempt, requestId),
+        requestId,
         body: attempt.body,
         handshake: attempt.handshake,
         onConnection: (assigned) => {
@@ -76,11 +81,12 @@ export class Endpoint {
         },
         onResponse: (status, text) => settle(this.#parse(status, text, isSent)),
         onError: (cause, wasConnectionStale) => {
+          const wasMisdelivered = cause instanceof MisdeliveryError;
           const error =
-            cause instanceof ProtocolError
+            wasMisdelivered || cause instanceof ProtocolError
               ? this.#unavailable("unavailable", "BAD_RESPONSE", `returned ${cause.message}`)
               : this.#unavailable("unavailable", "CONNECTION_FAILED", `failed: ${cause.code ?? cause.name}`);
-          settle({ error, mayHaveBeenApplied: isSent, wasConnectionStale });
+          settle({ error, mayHaveBeenApplied: isSent, wasConnectionStale, wasMisdelivered });
         },
       };
       this.#pool.send(exchange);
@@ -92,9 +98,9 @@ export class Endpoint {
   }
 
   /** The API key and the trace context have been checked for line breaks. */
-  #head({ path, body, timeoutMs, traceparent }: Attempt): string {
+  #head({ path, body, timeoutMs, traceparent }: Attempt, requestId: string): string {
     const nodeTimeoutMs = Math.ceil(timeoutMs - Math.min(timeoutMs / 10, RESPONSE_MARGIN_MS_MAX));
-    let head = `POST ${path} HTTP/1.1\r\n${this.#commonHeaders}\r\n`;
+    let head = `POST ${path} HTTP/1.1\r\n${this.#commonHeaders}\r\nsojourn-request-id: ${requestId}\r\n`;
     head += `content-length: ${Buffer.byteLength(body)}\r\nconnect-timeout-ms: ${nodeTimeoutMs}\r\n`;
     if (traceparent !== undefined) head += `traceparent: ${traceparent}\r\n`;
     return head;
@@ -109,7 +115,13 @@ export class Endpoint {
     }
     // A proxy wrote this response. Unless it rejected the request itself, it may have passed it on.
     const what = `status ${status} without a Sojourn response`;
-    if (status >= 300 && status < 500) return { error: this.#badResponse(what), mayHaveBeenApplied: false };
+    if (status === 429) {
+      const message = `${this.#url.origin} returned ${what}`;
+      const error = new RateLimitedError({ code: "resource_exhausted", reason: "BAD_RESPONSE", message });
+      return { error, mayHaveBeenApplied: false };
+    }
+    const isRejection = status >= 300 && status < 500 && status !== 408;
+    if (isRejection) return { error: this.#badResponse(what), mayHaveBeenApplied: false };
     return { error: this.#unavailable("unavailable", "BAD_RESPONSE", `returned ${what}`), mayHaveBeenApplied: isSent };
   }
 

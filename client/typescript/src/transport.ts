@@ -52,11 +52,16 @@ export class Transport {
 
     for (let round = 0; ; round += 1) {
       let retryAfterMs = 0;
+      let untried = this.#selector.endpoints.length;
       for (const endpoint of this.#selector.round()) {
+        untried -= 1;
         for (;;) {
           if (this.#isClosed) throw failures.unknownOutcome ?? new UsageError("the client is closed");
           if (remainingMs() <= 0) throw failures.mostInformative();
-          const outcome = await endpoint.send(this.#attempt(request, causalToken, round, remainingMs()));
+          // However short the deadline is, a silent node leaves time for the next one.
+          const shareMs = untried > 0 ? Math.ceil(remainingMs() / 2) : remainingMs();
+          const silenceMs = Math.min(this.#config.attemptTimeoutMs * 2 ** round, shareMs);
+          const outcome = await endpoint.send(this.#attempt(request, causalToken, silenceMs, remainingMs()));
           if ("response" in outcome) {
             this.#selector.markHealthy(endpoint);
             return outcome.response;
@@ -89,8 +94,7 @@ export class Transport {
     for (const endpoint of this.#selector.endpoints) endpoint.close();
   }
 
-  #attempt(request: Request, causalToken: string | undefined, round: number, remainingMs: number): Attempt {
-    const silenceMs = Math.min(this.#config.attemptTimeoutMs * 2 ** round, remainingMs);
+  #attempt(request: Request, causalToken: string | undefined, silenceMs: number, remainingMs: number): Attempt {
     const needsWholeDeadline = request.effect === "non-idempotent" || request.waitsForReplicas;
     // The node may wait for the token in vain, so leave time for an attempt without it.
     const availableMs = request.allowStale && causalToken ? Math.ceil(remainingMs / 2) : remainingMs;
@@ -117,11 +121,13 @@ class Failures {
   constructor(readonly effect: Effect) {}
 
   /** Records a failure, or throws if the request must not be retried after it. */
-  addOrThrow({ error, mayHaveBeenApplied }: Failure): void {
+  addOrThrow({ error, mayHaveBeenApplied, wasMisdelivered }: Failure): void {
     if (mayHaveBeenApplied && this.effect !== "read") {
       this.unknownOutcome = new OutcomeUnknownError(error);
       if (this.effect === "non-idempotent") throw this.unknownOutcome;
     }
+    // A retry would hide that something on the path gives sessions to the wrong requests.
+    if (wasMisdelivered) throw this.unknownOutcome ?? error;
     // The condition may have been true for the earlier attempt.
     if (error.reason === "NOT_AS_EXPECTED") throw this.unknownOutcome ?? error;
     if (!(error instanceof UnavailableError)) throw error;

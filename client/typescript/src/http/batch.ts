@@ -1,3 +1,5 @@
+import { scheduler } from "node:timers/promises";
+
 let pending: (() => void)[] = [];
 
 /**
@@ -7,7 +9,8 @@ let pending: (() => void)[] = [];
  * step together, which makes better use of the CPU's caches. Writes in a burst also wake the receiver less often.
  */
 export function inNextBatch(action: () => void): void {
-  if (pending.push(action) === 1) setImmediate(runBatch);
+  // Fake timers replace `setImmediate`, but not this equivalent. One lost callback would block all later batches.
+  if (pending.push(action) === 1) void scheduler.yield().then(runBatch);
 }
 
 function runBatch(): void {

@@ -2,6 +2,7 @@
 // and undici does not support `100 Continue`, which makes the failover of writes safe.
 import net from "node:net";
 import tls from "node:tls";
+import type { Addresses } from "./addresses.js";
 import { inNextBatch } from "./batch.js";
 import { ResponseParser } from "./response-parser.js";
 
@@ -19,6 +20,8 @@ export interface Exchange {
   /** The request line and headers, without the empty line after them. */
   head: string;
   body: string;
+  /** The value of the `sojourn-request-id` header in `head`. */
+  requestId: string;
   handshake: Handshake;
   onConnection(connection: Connection): void;
   /** From now on, the server may have the body. */
@@ -29,9 +32,14 @@ export interface Exchange {
 }
 
 export interface ConnectionOwner {
+  readonly addresses: Addresses;
+  onAddressFailed(address: string): void;
   onIdle(connection: Connection): void;
   onClosed(connection: Connection): void;
 }
+
+/** The response echoes the ID of another request. */
+export class MisdeliveryError extends Error {}
 
 export function connectionError(code: "ECONNRESET" | "ECONNABORTED"): NodeJS.ErrnoException {
   return Object.assign(new Error("the connection was closed"), { code });
@@ -41,6 +49,8 @@ export function connectionError(code: "ECONNRESET" | "ECONNABORTED"): NodeJS.Err
 export class Connection {
   /** When the last response arrived, or `undefined` before the first. */
   idleSince: number | undefined;
+  /** The IP address that the socket is connected to, or tries first. */
+  address: string | undefined;
   readonly #socket: net.Socket;
   readonly #owner: ConnectionOwner;
   #exchange: Exchange | undefined;
@@ -52,17 +62,24 @@ export class Connection {
   constructor(url: URL, ca: string | Buffer | undefined, owner: ConnectionOwner) {
     const isTls = url.protocol === "https:";
     const host = url.hostname.replace(/^\[|\]$/g, "");
-    const callback = (length: number): boolean => {
-      this.#receive(READ_BUFFER.subarray(0, length));
+    // Bun passes its own buffer instead of filling ours.
+    const callback = (length: number, buffer: Uint8Array): boolean => {
+      this.#receive(Buffer.from(buffer.buffer, buffer.byteOffset, length));
       return true;
     };
-    const options = { host, port: Number(url.port || (isTls ? 443 : 80)), onread: { buffer: READ_BUFFER, callback } };
+    const lookup = owner.addresses.lookup((address) => {
+      this.address = address;
+    });
+    const port = Number(url.port || (isTls ? 443 : 80));
+    const options = { host, port, lookup, onread: { buffer: READ_BUFFER, callback } };
     this.#owner = owner;
     this.#socket = isTls
       ? tls.connect({ ...options, ca, servername: net.isIP(host) ? undefined : host })
       : net.connect(options);
-    // A request's timer keeps the process alive.
-    this.#socket.setNoDelay().unref();
+    this.#socket.setNoDelay();
+    this.#socket.on("connect", () => {
+      this.address = this.#socket.remoteAddress;
+    });
     this.#socket.on("error", (error) => this.close(error));
     this.#socket.on("end", () => {
       if (this.#exchange && this.#parser?.endsAtClose) this.#complete(this.#exchange, this.#parser);
@@ -73,6 +90,8 @@ export class Connection {
   send(exchange: Exchange): void {
     this.#exchange = exchange;
     this.#isSent = false;
+    // The request's timer may be a fake one, which does not keep the process alive.
+    this.#socket.ref();
     exchange.onConnection(this);
     const { head, body, handshake } = exchange;
     const hasJustResponded = performance.now() < this.#skipsHandshakeUntil;
@@ -82,6 +101,12 @@ export class Connection {
       if (skipsHandshake) this.#sendBody(exchange, `${head}\r\n${body}`);
       else this.#socket.write(`${head}expect: 100-continue\r\n\r\n`);
     });
+  }
+
+  /** Closes the connection after a failure that other connections to its address would probably repeat. */
+  abandon(cause?: Error): void {
+    if (this.address !== undefined) this.#owner.onAddressFailed(this.address);
+    this.close(cause);
   }
 
   close(cause = connectionError("ECONNABORTED")): void {
@@ -114,6 +139,12 @@ export class Connection {
   }
 
   #complete(exchange: Exchange, response: ResponseParser): void {
+    // Older nodes and a proxy's own errors echo no ID. Behind a proxy, they can share a connection with newer nodes.
+    if (response.requestIds.some((id) => id !== exchange.requestId)) {
+      this.abandon(new MisdeliveryError("the response to another request"));
+      return;
+    }
+    this.#socket.unref();
     inNextBatch(() => {
       exchange.onResponse(response.status, response.text);
       inNextBatch(() => {

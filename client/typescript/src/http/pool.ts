@@ -1,4 +1,5 @@
 import type { Config } from "../config.js";
+import { Addresses } from "./addresses.js";
 import { Connection, type ConnectionOwner, connectionError, type Exchange } from "./connection.js";
 
 const IDLE_TIMEOUT_MS = 20_000;
@@ -6,6 +7,7 @@ const SWEEP_INTERVAL_MS = 5_000;
 
 /** The connections to one URL. Requests beyond the limit wait in order of arrival. */
 export class Pool implements ConnectionOwner {
+  readonly addresses = new Addresses();
   readonly #url: URL;
   readonly #config: Config;
   readonly #open = new Set<Connection>();
@@ -38,6 +40,11 @@ export class Pool implements ConnectionOwner {
   onIdle(connection: Connection): void {
     this.#idle.push(connection);
     this.#sendNext();
+  }
+
+  onAddressFailed(address: string): void {
+    this.addresses.markFailed(address);
+    for (const connection of this.#idle) if (connection.address === address) connection.close();
   }
 
   onClosed(connection: Connection): void {

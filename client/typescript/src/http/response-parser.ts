@@ -1,7 +1,7 @@
 const HEAD_BYTES_MAX = 16 * 1024;
 const BODY_BYTES_MAX = 128 * 1024 * 1024;
 const STATUS_LINE = /^HTTP\/1\.[01] [1-5]\d\d(?: |\r|$)/;
-const FRAMING_HEADER = /\r\n(?:content-length|transfer-encoding|connection):[^\r]*/g;
+const RELEVANT_HEADER = /\r\n(?:content-length|transfer-encoding|connection|sojourn-request-id):[^\r]*/g;
 const CHUNK_SIZE = /^[\da-f]{1,8}(?:;|$)/i;
 
 /** The message never quotes the response. */
@@ -13,6 +13,8 @@ type State = "head" | "body" | "until-close" | "chunk-size" | "chunk" | "chunk-e
 export class ResponseParser {
   status = 0;
   hasContinue = false;
+  /** The echoed IDs, in lowercase. */
+  readonly requestIds: string[] = [];
   /** False unless the next byte on the connection certainly starts the next response. */
   isReusable = false;
   #state: State = "head";
@@ -73,10 +75,14 @@ export class ResponseParser {
     if (this.status < 200) return "head";
     this.isReusable = head.startsWith("HTTP/1.1");
     let length: string | undefined;
-    for (const header of head.toLowerCase().match(FRAMING_HEADER) ?? []) {
+    for (const header of head.toLowerCase().match(RELEVANT_HEADER) ?? []) {
       const value = header.slice(header.indexOf(":") + 1).trim();
       if (header.startsWith("\r\nconnection")) {
         this.isReusable &&= !value.includes("close");
+        continue;
+      }
+      if (header.startsWith("\r\nsojourn-request-id")) {
+        this.requestIds.push(value);
         continue;
       }
       const isValid = header.startsWith("\r\ncontent-length") ? /^\d{1,15}$/.test(value) : value === "chunked";
