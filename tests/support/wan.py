@@ -13,7 +13,8 @@ ONE_WAY_SECONDS = 0.04
 
 
 class Wan:
-    def __init__(self) -> None:
+    def __init__(self, one_way_seconds: float = ONE_WAY_SECONDS) -> None:
+        self.one_way_seconds = one_way_seconds
         self.connected = threading.Event()
         self.connected.set()
         self.listeners: list[socket.socket] = []
@@ -57,7 +58,7 @@ class Wan:
         def receive() -> None:
             with suppress(OSError):
                 while data := source.recv(1 << 16):
-                    in_flight.put((time.monotonic() + ONE_WAY_SECONDS, data))
+                    in_flight.put((time.monotonic() + self.one_way_seconds, data))
             in_flight.put((0, b""))
 
         threading.Thread(target=receive, daemon=True).start()
