@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import product
 
 import pytest
 
@@ -20,11 +21,6 @@ from tests.support.processes import running, wait_for_server
 from tests.support.web import Response, fetch
 
 EXAMPLES = ["web", "shop"]
-FOREIGN_COOKIES = {
-    "web": {"__Host-session": secrets.token_urlsafe(32)},
-    "shop": {"id": secrets.token_urlsafe(16)},
-    "gateway": {"connect.sid": f"s%3A{secrets.token_urlsafe(24)}.signature"},
-}
 # Who the browser is before its new login. A stale cookie's last write is stranded in us. A renewed one's login is.
 USERS = {"unknown": None, "stale": "ada", "renewed": None, "foreign": None}
 APPLE = b"item=apple&quantity=1"
@@ -44,6 +40,8 @@ class Browser:
         for header in response.headers.get_all("Set-Cookie", []):
             name, value = header.split(";")[0].split("=", 1)
             self.cookies[name] = value
+            if not value:
+                del self.cookies[name]
         return response
 
     def cart(self, port: int) -> tuple[str | None, int]:
@@ -54,6 +52,14 @@ class Browser:
 
 Ports = dict[tuple[str, str], int]
 Browsers = dict[tuple[str, str], Browser]
+
+
+def unknown_cookie(site: str) -> dict[str, str]:
+    return {
+        "web": {"__Host-session": secrets.token_urlsafe(32)},
+        "shop": {"id": secrets.token_urlsafe(16)},
+        "gateway": {"connect.sid": f"s%3A{secrets.token_urlsafe(24)}.signature"},
+    }[site]
 
 
 def login(user: str) -> dict[str, object]:
@@ -85,7 +91,7 @@ def ports(cluster: Cluster) -> Iterator[Ports]:
 @pytest.fixture(scope="module")
 def browsers(cluster: Cluster, ports: Ports) -> Browsers:
     """Lets browsers use us before and during a network partition, and then kills it."""
-    browsers = {(site, "foreign"): Browser(dict(cookies)) for site, cookies in FOREIGN_COOKIES.items()}
+    browsers = {(site, "foreign"): Browser(unknown_cookie(site)) for site in [*EXAMPLES, "gateway"]}
 
     def visit_us(case: str, path: str, form: bytes) -> None:
         for example in EXAMPLES:
@@ -100,7 +106,7 @@ def browsers(cluster: Cluster, ports: Ports) -> Browsers:
     cluster.settle()
     cluster.cli("link", "isolate", "us")
     visit_us("stale", "/cart", APPLE)
-    for case in ["unknown", "renewed", "browses", "writes", "logs out", "renewed, logs out"]:
+    for case in ["unknown", "renewed", "browses", "writes", "logs in", "logs out", "renewed, logs out"]:
         visit_us(case, "/login", b"user=ada")
     # These writes also sync the earlier ones to disk.
     stranded = us("Update", sessionId=stale["sessionId"], changes={"addCounters": {"visits": 1}})
@@ -160,17 +166,35 @@ def test_sessions_writes_and_logouts_outlast_the_outage(cluster: Cluster, ports:
     for example in EXAMPLES:
         port = ports[example, "eu"]
         assert browsers[example, "browses"].cart(port) == (None, 0)
+        browsers[example, "had expired"] = Browser(unknown_cookie(example))
+        # A login page writes too, for example a CSRF token.
+        for case in ["writes", "writes", "had expired", "logs in", "logs out"]:
+            browsers[example, case].visit(port, "/cart", APPLE)
+        assert browsers[example, "writes"].cart(port) == (None, 2)
         for case in ["logs out", "renewed, logs out"]:
             browsers[example, case].copy().visit(port, "/logout", b"")
-        # A login page writes too, for example a CSRF token.
-        for _ in range(2):
-            browsers[example, "writes"].visit(port, "/cart", APPLE)
+        browsers[example, "before its login"] = browsers[example, "logs in"].copy()
+        browsers[example, "logs in"].visit(port, "/login", b"user=bob")
     cluster.cli("link", "heal", "--all")
     cluster.cli("node", "restart", "us-1")
     cluster.settle()
-    expected = {"browses": ("ada", 0), "writes": (None, 2), "logs out": (None, 0), "renewed, logs out": (None, 0)}
-    for (example, region), port in ports.items():
-        assert {case: browsers[example, case].copy().cart(port) for case in expected} == expected, (example, region)
-    for example in EXAMPLES:
-        browsers[example, "writes"].copy().visit(ports[example, "eu"], "/logout", b"")
-        assert browsers[example, "writes"].cart(ports[example, "eu"]) == (None, 0)
+    expected = {
+        "browses": ("ada", 0),
+        "writes": ("ada", 0),
+        "had expired": (None, 1),
+        "logs in": ("bob", 1),
+        "before its login": (None, 0),
+        "logs out": (None, 0),
+        "renewed, logs out": (None, 0),
+    }
+    seen = {
+        site: {case: browsers[site[0], case].copy().cart(port) for case in expected} for site, port in ports.items()
+    }
+    assert seen == dict.fromkeys(ports, expected)
+    for example, case in product(EXAMPLES, ["writes", "had expired"]):
+        port = ports[example, "eu"]
+        browser = browsers[example, case]
+        assert browser.cart(port) == browser.cart(port) == expected[case]
+        assert len(browser.cookies) == 1, "the interim cookie remains"
+        browser.copy().visit(port, "/logout", b"")
+        assert browser.cart(port) == (None, 0)

@@ -23,7 +23,7 @@ use fingerprint::SessionFingerprint;
 use logout_retries::LogoutRetrier;
 use record::{LoadedSessionSnapshot, changes_for_new_session, take_loaded_session_snapshot};
 use save_history::SavedSessionFingerprintCache;
-use successor::{SUCCESSOR_REVOCATION_REASON, id_and_successors, is_placeholder};
+use successor::{is_placeholder, stored_id};
 
 pub use cookie_age::CookieAge;
 
@@ -56,7 +56,7 @@ const DELETE_REVOCATION_REASON: &str = "deleted";
 /// - `delete` revokes the session permanently, in every region. If a node cannot accept that yet because it
 ///   does not know the session, `delete` succeeds and is retried in the background for up to ten minutes.
 /// - A session that may exist only in an unreachable region loads as empty, and the browser keeps its cookie.
-///   Saving data to it, or calling `cycle_id`, revokes it and starts a new session.
+///   Data that is saved meanwhile is dropped if that session returns. `cycle_id`, `flush` and `clear` revoke it.
 /// - The framework generates session IDs, so the namespace must allow adopted IDs.
 /// - The most recently saved expiry becomes the session's idle timeout, whether it is longer or shorter than
 ///   before. It is rounded up to whole seconds and limited by the namespace's policy. Use [`CookieAge`] to
@@ -120,28 +120,32 @@ impl SojournStore {
 
     async fn save_changes(&self, record: &Record) -> Result<(), Error> {
         let mut data = record.data.clone();
-        let (mut id, loaded) = if let Some(loaded) = take_loaded_session_snapshot(&mut data) {
-            (record.id, loaded)
+        let (loaded, cleared_unreachable) = if let Some(loaded) = take_loaded_session_snapshot(&mut data) {
+            (loaded, None)
         } else {
             // The application cleared the record, which also removed the baseline. Use the stored session instead.
-            let mut stored = self.read_record(record.id).await?;
-            (stored.id, take_loaded_session_snapshot(&mut stored.data).unwrap_or_default())
+            let mut stored = self.look_up(record.id).await?;
+            (take_loaded_session_snapshot(&mut stored.record.data).unwrap_or_default(), stored.unreachable)
         };
         let last_save = self.last_save_cache.last_saved_fingerprint(record);
+        let mut generation = loaded.generation;
         if is_placeholder(&loaded) {
-            // With `with_always_save`, mere browsing saves too. Clearing the record, in contrast, may be a logout.
-            let was_cleared = record.data.is_empty();
-            if data.is_empty() && last_save.is_none() && !was_cleared {
+            // With `with_always_save`, mere browsing saves too.
+            if data.is_empty() && last_save.is_none() && cleared_unreachable.is_none() {
                 return Ok(());
             }
-            id = self.start_over(id, record.expiry_date).await?;
+            generation = self.open_successor(record.id, generation, record.expiry_date).await?;
+        }
+        // Clearing the record may be a logout, so the session must not return with its region.
+        if let Some(unreachable) = cleared_unreachable {
+            self.revoke_for_successor(record.id, unreachable).await?;
         }
         // Compare against this request's previous save if there was one, and otherwise against what it
         // loaded.
         let fingerprint = last_save
             .unwrap_or_else(|| Arc::new(SessionFingerprint::new(&loaded.attributes, loaded.idle_timeout_ms)));
         let changes = fingerprint.changes_needed_to_match(&data)?;
-        let id = to_session_id(&id);
+        let id = stored_id(record.id, generation);
         let idle_timeout_ms = ms_until_expiry(record.expiry_date);
         // Send the idle timeout only if this request changed it, so that a concurrent request's change is not
         // overwritten.
@@ -201,28 +205,15 @@ impl SessionStore for SojournStore {
     }
 
     async fn load(&self, id: &Id) -> session_store::Result<Option<Record>> {
-        match self.read_record(*id).await {
-            Ok(record) => Ok(Some(record)),
+        match self.look_up(*id).await {
+            Ok(found) => Ok(Some(found.record)),
             Err(error) if error.is_gone() => Ok(None),
             Err(error) => Err(to_store_error(&error)),
         }
     }
 
     async fn delete(&self, id: &Id) -> session_store::Result<()> {
-        for id in id_and_successors(*id) {
-            let id = to_session_id(&id);
-            match self.client.revoke(&self.namespace, &id, DELETE_REVOCATION_REASON).await {
-                Ok(revoked) if revoked.reason == SUCCESSOR_REVOCATION_REASON => {}
-                Ok(_) | Err(Error::NotFound | Error::Revoked(_)) => break,
-                Err(error) if error.is_session_unreachable() => {
-                    // Failing here would also break logins, which delete the old ID, so retry in the background.
-                    self.logout_retries.spawn_retry(self.client.clone(), self.namespace.clone(), id);
-                    break;
-                }
-                Err(error) => return Err(to_store_error(&error)),
-            }
-        }
-        Ok(())
+        self.revoke_cookie(*id).await.map_err(|error| to_store_error(&error))
     }
 }
 

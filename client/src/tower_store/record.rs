@@ -15,6 +15,7 @@ use crate::model::{Changes, Session, Value, json};
 const LOADED_SESSION_DATA_FIELD: &str = "data";
 const LOADED_SESSION_RAW_JSON_FIELD: &str = "originals";
 const LOADED_SESSION_IDLE_TIMEOUT_FIELD: &str = "idle_timeout_ms";
+const LOADED_SESSION_GENERATION_FIELD: &str = "generation";
 
 /// The session's content at the time a request loaded it. A save compares against this content to find what
 /// the request changed.
@@ -25,6 +26,8 @@ pub(super) struct LoadedSessionSnapshot {
     /// to its original JSON text, or to `None` if it was stored as plain text instead of JSON.
     original_json_by_attribute: BTreeMap<String, Option<String>>,
     pub(super) idle_timeout_ms: u64,
+    /// Which of the cookie's sessions was loaded: 0 for the original, and more for a successor.
+    pub(super) generation: u8,
 }
 
 impl LoadedSessionSnapshot {
@@ -60,7 +63,7 @@ impl LoadedSessionSnapshot {
             .map(|(name, _, original)| (name.clone(), original.clone()));
         let original_json_by_attribute = original_json_by_attribute.collect();
         let attributes = attributes.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
-        Self { attributes, original_json_by_attribute, idle_timeout_ms }
+        Self { attributes, original_json_by_attribute, idle_timeout_ms, generation: 0 }
     }
 
     /// Returns how each unchanged attribute was originally stored, if `serde_json` would serialize it
@@ -92,6 +95,7 @@ impl LoadedSessionSnapshot {
             self.attributes.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
         let baseline = serde_json::json!({
             LOADED_SESSION_DATA_FIELD: loaded, LOADED_SESSION_RAW_JSON_FIELD: self.original_json_by_attribute, LOADED_SESSION_IDLE_TIMEOUT_FIELD: self.idle_timeout_ms,
+            LOADED_SESSION_GENERATION_FIELD: self.generation,
         });
         data.insert(LOADED_SESSION_SNAPSHOT_KEY.to_owned(), baseline);
         Ok(())
@@ -112,6 +116,7 @@ pub(super) fn take_loaded_session_snapshot(data: &mut RecordData) -> Option<Load
         attributes: data.into_iter().collect(),
         original_json_by_attribute,
         idle_timeout_ms,
+        generation: serde_json::from_value(baseline.remove(LOADED_SESSION_GENERATION_FIELD)?).ok()?,
     })
 }
 
@@ -140,8 +145,8 @@ pub(super) fn changes_for_new_session(
 /// # Errors
 /// Does not fail in practice. The copy is stored under the reserved name `LOADED_SESSION_SNAPSHOT_KEY`, and a session
 /// attribute with that name is skipped.
-pub(super) fn record_from_session(id: Id, session: &Session) -> Result<Record, Error> {
-    let baseline = LoadedSessionSnapshot::from_session(session);
+pub(super) fn record_from_session(id: Id, generation: u8, session: &Session) -> Result<Record, Error> {
+    let baseline = LoadedSessionSnapshot { generation, ..LoadedSessionSnapshot::from_session(session) };
     let mut data: RecordData =
         baseline.attributes.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
     baseline.embed_in_record_data(&mut data)?;
@@ -178,7 +183,7 @@ mod tests {
 
     #[test]
     fn unmodified_record_produces_no_changes() {
-        let record = record_from_session(Id(1), &sample_session()).unwrap();
+        let record = record_from_session(Id(1), 0, &sample_session()).unwrap();
         assert_eq!(record.data["cart"], json!(["apple"]));
         assert!(changes_on_save(&record).is_empty());
     }
@@ -186,7 +191,7 @@ mod tests {
     #[test]
     fn record_expiry_uses_application_clock() {
         let before = OffsetDateTime::now_utc();
-        let record = record_from_session(Id(1), &sample_session()).unwrap();
+        let record = record_from_session(Id(1), 0, &sample_session()).unwrap();
         let after = OffsetDateTime::now_utc();
         let minute = Duration::MINUTE;
         assert!((before + minute..=after + minute).contains(&record.expiry_date));
@@ -194,7 +199,7 @@ mod tests {
 
     #[test]
     fn writes_only_changed_keys() {
-        let mut record = record_from_session(Id(1), &sample_session()).unwrap();
+        let mut record = record_from_session(Id(1), 0, &sample_session()).unwrap();
         record.data.insert("cart".into(), json!(["apple", "pear"]));
         record.data.remove("theme");
         let expected = Changes::new().set("cart", Value::json(r#"["apple","pear"]"#)).remove("theme");
@@ -203,10 +208,10 @@ mod tests {
 
     #[test]
     fn concurrent_requests_use_separate_baselines() {
-        let mut first = record_from_session(Id(1), &sample_session()).unwrap();
+        let mut first = record_from_session(Id(1), 0, &sample_session()).unwrap();
         let mut later = sample_session();
         later.attributes.insert("coupon".into(), Value::json("7"));
-        let second = record_from_session(Id(1), &later).unwrap();
+        let second = record_from_session(Id(1), 0, &later).unwrap();
         first.data.insert("theme".into(), json!("light"));
         // The first request never loaded the coupon, so it must not remove it.
         assert_eq!(changes_on_save(&first), Changes::new().set("theme", Value::json(r#""light""#)));

@@ -2,7 +2,7 @@
 
 use super::background::BackgroundWriteRunner;
 use super::config::{SessionConfig, WriteLevel};
-use super::cookie::CookiePayload;
+use super::cookie::{CookieConfig, CookiePayload};
 use super::state::LiveSession;
 use crate::client::Client;
 use crate::error::Error;
@@ -10,11 +10,11 @@ use crate::model::{CausalToken, Changes, Created, Read, Rotated, Updated};
 
 /// The revocation reason for a session that was replaced, because a different user logged in from the same
 /// browser.
-const REVOCATION_REASON_REPLACED: &str = "replaced";
+pub(super) const REVOCATION_REASON_REPLACED: &str = "replaced";
 /// The revocation reason for a new session that is discarded because its login failed, before its ID was sent
 /// to the browser.
 const UNUSED_SESSION_REVOCATION_REASON: &str = "unused";
-const REVOCATION_REASON_LOGOUT: &str = "logout";
+pub(super) const REVOCATION_REASON_LOGOUT: &str = "logout";
 
 /// The longest time that an HTTP request is assumed to be in flight, in milliseconds. If a session ended more
 /// recently than this, the request may have been sent while the session was still valid.
@@ -23,6 +23,8 @@ const HTTP_REQUEST_IN_FLIGHT_MS_MAX: u64 = 60_000;
 /// The result of looking up the session ID from a cookie.
 pub(super) enum SessionLookupResult {
     Live(Box<Read>),
+    /// Only an unreachable region can know the session.
+    Unreachable,
     Invalid(InvalidSessionReason),
 }
 
@@ -30,7 +32,7 @@ pub(super) enum SessionLookupResult {
 /// which selects one reason when a request has several invalid cookies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum InvalidSessionReason {
-    /// The session is unknown or has expired in all reachable regions.
+    /// The session is unknown or has expired.
     NotFound,
     /// The session was revoked, or its ID was rotated, before the request was sent.
     EndedBeforeRequest,
@@ -61,6 +63,7 @@ macro_rules! at_level {
 pub(super) struct SessionBackend {
     pub(super) client: Client,
     pub(super) config: std::sync::Arc<SessionConfig>,
+    pub(super) interim_cookie: std::sync::Arc<CookieConfig>,
     pub(super) background_writes: BackgroundWriteRunner,
 }
 
@@ -92,9 +95,7 @@ impl SessionBackend {
                 Ok(SessionLookupResult::Invalid(InvalidSessionReason::NotFound))
             }
             // An error would also block the login page for as long as the other region is down.
-            Err(error) if error.is_session_unreachable() => {
-                Ok(SessionLookupResult::Invalid(InvalidSessionReason::NotFound))
-            }
+            Err(error) if error.is_session_unreachable() => Ok(SessionLookupResult::Unreachable),
             Err(error @ (Error::Revoked(_) | Error::Rotated(_))) => {
                 let is_recent = self
                     .ms_since_revocation_or_rotation(&error)
@@ -185,8 +186,8 @@ impl SessionBackend {
 
     /// Revokes the session of a cookie that the request has not loaded, and that may exist only in an unreachable
     /// region. The request has no causal token, whose writes may never arrive.
-    pub(super) async fn log_out_unloaded(&self, cookie: &CookiePayload) -> Result<(), Error> {
-        let call = self.client.revoke(&self.config.namespace, &cookie.session_id, REVOCATION_REASON_LOGOUT);
+    pub(super) async fn revoke_unloaded(&self, cookie: &CookiePayload, reason: &str) -> Result<(), Error> {
+        let call = self.client.revoke(&self.config.namespace, &cookie.session_id, reason);
         match at_level!(call, self.config.logout).await {
             Err(error) if error.is_gone() || matches!(error, Error::InvalidArgument(_)) => Ok(()),
             outcome => outcome.map(drop),

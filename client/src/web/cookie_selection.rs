@@ -20,26 +20,33 @@ pub(super) enum CookieSelection {
     NoLiveSession(InvalidSessionReason),
 }
 
+/// The cookies that were not selected.
+pub(super) struct OtherCookies {
+    /// All of them, except those whose sessions are known to have ended.
+    pub(super) possibly_live: Vec<CookiePayload>,
+    /// If no session was selected, the cookies whose sessions only an unreachable region can know.
+    pub(super) unreachable: Vec<CookiePayload>,
+}
+
 impl SessionBackend {
     /// Looks up the session of each cookie in order, and selects the first cookie whose session is live. If a
     /// lookup fails, continues with the next cookie, and treats the skipped session as possibly live.
-    ///
-    /// Also returns the cookies that were not selected, except those whose sessions are known to have ended.
     ///
     /// # Errors
     /// Fails if no session is known to be live and at least one lookup failed.
     pub(super) async fn select_cookie_with_live_session(
         &self,
         cookies: Vec<RequestCookie>,
-    ) -> Result<(CookieSelection, Vec<CookiePayload>), Error> {
+    ) -> Result<(CookieSelection, OtherCookies), Error> {
         let mut reason = InvalidSessionReason::NotFound;
         let mut failure = None;
-        let mut other_session_cookies = Vec::new();
+        let mut possibly_live = Vec::new();
+        let mut unreachable = Vec::new();
         let mut cookies = cookies.into_iter();
         while let Some(RequestCookie { payload, uses_old_secret_key }) = cookies.next() {
             match self.look_up_session(&payload).await {
                 Ok(SessionLookupResult::Live(read)) => {
-                    other_session_cookies.extend(cookies.map(|cookies| cookies.payload));
+                    possibly_live.extend(cookies.map(|cookies| cookies.payload));
                     let Read {
                         session,
                         token: causal_token,
@@ -53,18 +60,25 @@ impl SessionBackend {
                         was_id_rotated_by_other_request,
                     });
                     let selection = CookieSelection::LiveSessionFound { session: live, uses_old_secret_key };
-                    return Ok((selection, other_session_cookies));
+                    return Ok((selection, OtherCookies { possibly_live, unreachable: Vec::new() }));
                 }
                 Ok(SessionLookupResult::Invalid(InvalidSessionReason::NotFound)) => {
-                    other_session_cookies.push(payload)
+                    possibly_live.push(payload)
+                }
+                Ok(SessionLookupResult::Unreachable) => {
+                    unreachable.push(payload.clone());
+                    possibly_live.push(payload);
                 }
                 Ok(SessionLookupResult::Invalid(this_reason)) => reason = reason.max(this_reason),
                 Err(error) => {
-                    other_session_cookies.push(payload);
+                    possibly_live.push(payload);
                     failure.get_or_insert(error);
                 }
             }
         }
-        failure.map_or(Ok((CookieSelection::NoLiveSession(reason), other_session_cookies)), Err)
+        failure.map_or(
+            Ok((CookieSelection::NoLiveSession(reason), OtherCookies { possibly_live, unreachable })),
+            Err,
+        )
     }
 }

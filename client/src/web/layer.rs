@@ -13,6 +13,7 @@ use super::backend::SessionBackend;
 use super::background::BackgroundWriteRunner;
 use super::config::SessionConfig;
 use super::cookie;
+use super::interim::interim_cookie_config;
 use super::request_session::RequestSession;
 use super::response::finalize_response;
 use super::session::WebSession;
@@ -37,9 +38,10 @@ impl SessionLayer {
         if !config.cookie.secure {
             tracing::warn!("the session cookie is not `Secure`, so browsers also send it over plain HTTP");
         }
+        let interim_cookie = Arc::new(interim_cookie_config(&config.cookie));
         let config = Arc::new(config);
         let background_writes = BackgroundWriteRunner::new();
-        Ok(Self { backend: SessionBackend { client, config, background_writes } })
+        Ok(Self { backend: SessionBackend { client, config, interim_cookie, background_writes } })
     }
 
     /// Waits for all session writes in flight. Call it during graceful shutdown. If a browser disconnects,
@@ -97,14 +99,15 @@ where
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
         let cookies = cookie::read_session_cookies(&self.backend.config.cookie, request.headers());
+        let interim_cookies = cookie::read_session_cookies(&self.backend.interim_cookie, request.headers());
         mark_cookies_sensitive(&mut request);
-        let shared = Arc::new(RequestSession::new(self.backend.clone(), cookies));
+        let shared = Arc::new(RequestSession::new(self.backend.clone(), cookies, interim_cookies));
         request.extensions_mut().insert(WebSession(Arc::clone(&shared)));
         Box::pin(async move {
             let response = inner.call(request).await?;
             shared.finish_request(response.status().is_server_error()).await;
             let state = shared.state();
-            Ok(finalize_response(&shared.backend.config, &state, response))
+            Ok(finalize_response(&shared.backend, &state, response))
         })
     }
 }

@@ -2,6 +2,7 @@
 
 use futures::future::join_all;
 
+use super::backend::REVOCATION_REASON_LOGOUT;
 use super::error::{NotSaved, WebError};
 use super::request_session::RequestSession;
 use super::state::{CookieChange, LiveSession, SessionStatus};
@@ -18,6 +19,9 @@ impl RequestSession {
         self.load_session_with_lock_held().await?;
         let plan = self.state().plan_login(auth, device);
         let outcome = self.execute_login(plan).await;
+        if outcome.is_ok() {
+            self.revoke_unreachable_sessions().await;
+        }
         let mut state = self.state();
         match outcome {
             Ok(live) => {
@@ -83,6 +87,7 @@ impl RequestSession {
         let mut state = self.state();
         match &outcome {
             Ok(()) => {
+                state.unreachable_cookies.clear();
                 state.mark_session_ended();
                 state.save_failure = None;
             }
@@ -116,7 +121,8 @@ impl RequestSession {
         }
         // Any of the other cookies might be logged in, here or in an unreachable region.
         let other_cookies = std::mem::take(&mut self.state().other_session_cookies);
-        let logouts = other_cookies.iter().map(|other| self.backend.log_out_unloaded(other));
+        let logouts =
+            other_cookies.iter().map(|other| self.backend.revoke_unloaded(other, REVOCATION_REASON_LOGOUT));
         Ok(join_all(logouts).await.into_iter().collect::<Result<(), Error>>()?)
     }
 }

@@ -50,6 +50,7 @@ mod cookie_selection;
 mod error;
 mod extract;
 mod half_close;
+mod interim;
 mod layer;
 mod login;
 mod recent_login;

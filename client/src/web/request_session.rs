@@ -24,11 +24,15 @@ pub(super) struct RequestSession {
 }
 
 impl RequestSession {
-    pub(super) fn new(backend: SessionBackend, cookies: Vec<RequestCookie>) -> Self {
+    pub(super) fn new(
+        backend: SessionBackend,
+        cookies: Vec<RequestCookie>,
+        interim_cookies: Vec<RequestCookie>,
+    ) -> Self {
         Self {
             backend,
             load_and_write_lock: tokio::sync::Mutex::default(),
-            state: Mutex::new(RequestSessionState::new(cookies)),
+            state: Mutex::new(RequestSessionState::new(cookies, interim_cookies)),
         }
     }
 
@@ -72,10 +76,19 @@ impl RequestSession {
     /// Returns true only if the session has just ended, possibly after the browser sent this request.
     pub(super) async fn load_session_with_lock_held(&self) -> Result<bool, WebError> {
         let Some(cookies) = self.state().cookies_to_look_up() else { return Ok(false) };
-        let (selection, other_session_cookies) =
-            self.backend.select_cookie_with_live_session(cookies).await?;
+        let (selection, others) = self.backend.select_cookie_with_live_session(cookies).await?;
+        let interim = self.find_interim_session(&selection).await?;
         let mut state = self.state();
-        state.other_session_cookies = other_session_cookies;
+        state.other_session_cookies = others.possibly_live;
+        state.unreachable_cookies = others.unreachable;
+        if let Some(session) = interim {
+            state.status = SessionStatus::Live(session);
+            if !state.is_interim() {
+                // The original session has ended, so this one moves to the session cookie.
+                state.cookie_change = CookieChange::Set;
+            }
+            return Ok(false);
+        }
         match selection {
             CookieSelection::LiveSessionFound { session, uses_old_secret_key } => {
                 state.status = SessionStatus::Live(session);

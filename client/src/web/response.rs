@@ -3,8 +3,9 @@
 use http::header::SET_COOKIE;
 use http::{Response, StatusCode};
 
+use super::backend::SessionBackend;
 use super::caching::mark_response_private;
-use super::config::{OnEnded, SessionConfig};
+use super::config::OnEnded;
 use super::cookie::{build_cookie_removal_header, build_set_cookie_header};
 use super::error::{NotSaved, WebError};
 use super::state::{CookieChange, RequestSessionState};
@@ -12,10 +13,11 @@ use super::state::{CookieChange, RequestSessionState};
 /// Updates the handler's response from the request's session state. Reports a failed save, sets or removes
 /// the cookie, and adds caching headers.
 pub(super) fn finalize_response<B: Default>(
-    config: &SessionConfig,
+    backend: &SessionBackend,
     state: &RequestSessionState,
     response: Response<B>,
 ) -> Response<B> {
+    let config = &backend.config;
     let mut response = match &state.save_failure {
         Some((not_saved, error)) => report_save_failure(config.on_ended, *not_saved, error, response),
         None => response,
@@ -24,13 +26,17 @@ pub(super) fn finalize_response<B: Default>(
         CookieChange::Keep => None,
         CookieChange::Set if !state.may_set_cookie() => None,
         CookieChange::Set => {
-            state.cookie_payload().and_then(|payload| build_set_cookie_header(&config.cookie, &payload))
+            let cookie = if state.is_interim() { &*backend.interim_cookie } else { &config.cookie };
+            state.cookie_payload().and_then(|payload| build_set_cookie_header(cookie, &payload))
         }
         CookieChange::Remove => build_cookie_removal_header(&config.cookie),
     };
     let allows_shared_caching = state.allows_shared_caching && state.save_failure.is_none();
-    if let Some(cookie) = cookie {
-        response.headers_mut().append(SET_COOKIE, cookie);
+    let interim_removal = state.interim_cookie_removal(&backend.interim_cookie);
+    if cookie.is_some() || interim_removal.is_some() {
+        for header in cookie.into_iter().chain(interim_removal) {
+            response.headers_mut().append(SET_COOKIE, header);
+        }
         // Ignore `allow_shared_caching` here, because a shared cache would give this user's cookie to other
         // users.
         mark_response_private(response.headers_mut(), "no-store");

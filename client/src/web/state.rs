@@ -54,6 +54,9 @@ pub(super) struct RequestSessionState {
     /// While there are any, an ended session's cookie is not removed. The server cannot tell which cookie a
     /// removal would affect, and it might be one of these.
     pub(super) other_session_cookies: Vec<CookiePayload>,
+    /// The session cookies that only a login or logout may replace, because their sessions are unreachable.
+    pub(super) unreachable_cookies: Vec<CookiePayload>,
+    pub(super) interim_cookies: Vec<RequestCookie>,
     /// The buffered changes that have not been written yet.
     pub(super) pending_changes: Changes,
     pub(super) cookie_change: CookieChange,
@@ -68,7 +71,7 @@ pub(super) struct RequestSessionState {
 }
 
 impl RequestSessionState {
-    pub(super) fn new(cookies: Vec<RequestCookie>) -> Self {
+    pub(super) fn new(cookies: Vec<RequestCookie>, interim_cookies: Vec<RequestCookie>) -> Self {
         // A single cookie with an old key can be reissued without a lookup. With several cookies, only the
         // lookup shows which one to reissue.
         let outdated = matches!(&cookies[..], [only] if only.uses_old_secret_key);
@@ -79,6 +82,8 @@ impl RequestSessionState {
                 SessionStatus::NotLoaded(cookies)
             },
             other_session_cookies: Vec::new(),
+            unreachable_cookies: Vec::new(),
+            interim_cookies,
             pending_changes: Changes::new(),
             cookie_change: if outdated { CookieChange::Set } else { CookieChange::Keep },
             save_failure: None,

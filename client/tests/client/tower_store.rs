@@ -98,3 +98,39 @@ async fn supports_tower_session_lifecycle() {
     session.flush().await.unwrap();
     assert!(store.load(&after).await.unwrap().is_none());
 }
+
+#[tokio::test]
+async fn saves_during_outages_leave_the_unreachable_session_intact() {
+    let (cluster, _client, store) = start().await;
+    let id = create_record(&store).await.id;
+    let visit = || Session::new(Some(id), store.clone().into(), None);
+    // The second outage also strands the first one's data.
+    for outage in 1..=2 {
+        cluster.sessions().set_outage(true);
+        let session = visit();
+        session.insert("csrf", outage).await.unwrap();
+        session.save().await.unwrap();
+        let slow = visit();
+        assert_eq!(slow.get("csrf").await.unwrap(), Some(outage));
+        cluster.sessions().set_outage(false);
+        slow.insert("cart", 2).await.unwrap();
+        slow.save().await.unwrap();
+        assert_eq!(visit().get("cart").await.unwrap(), Some(1));
+        assert_eq!(visit().get_value("csrf").await.unwrap(), None);
+    }
+}
+
+#[tokio::test]
+async fn clearing_an_unreachable_session_ends_it() {
+    let (cluster, _client, store) = start().await;
+    let id = create_record(&store).await.id;
+    let visit = || Session::new(Some(id), store.clone().into(), None);
+    cluster.sessions().set_outage(true);
+    let session = visit();
+    session.clear().await;
+    session.insert("goodbye", true).await.unwrap();
+    session.save().await.unwrap();
+    cluster.sessions().set_outage(false);
+    assert_eq!(visit().get_value("cart").await.unwrap(), None);
+    assert_eq!(visit().get("goodbye").await.unwrap(), Some(true));
+}

@@ -1,7 +1,7 @@
 //! An in-memory session store that all fake nodes share. It implements only the session rules that the tests
 //! need.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -48,12 +48,29 @@ pub(crate) struct FakeSessionStore {
     clock_ahead_ms: AtomicI64,
     /// Whether responses omit `answered_at_ms`, as those of older releases do.
     omits_server_time: AtomicBool,
+    /// During an outage, the sessions that only the lost region has. Unknown IDs are then unreachable too.
+    stranded: Mutex<Option<BTreeSet<String>>>,
 }
 
 impl FakeSessionStore {
+    /// Makes all existing sessions unreachable for reads, or ends that outage.
+    pub(crate) fn set_outage(&self, is_down: bool) {
+        let ids = self.entries.lock().unwrap().keys().cloned().collect();
+        *self.stranded.lock().unwrap() = is_down.then_some(ids);
+    }
+
+    fn is_unreachable(&self, id: &str) -> bool {
+        let entries = self.entries.lock().unwrap();
+        let stranded = self.stranded.lock().unwrap();
+        stranded.as_ref().is_some_and(|ids| entries.get(id).is_none_or(|it| it.is_ok() && ids.contains(id)))
+    }
+
     pub(crate) fn handle_request(&self, call: Call) -> Reply {
         let result = match call {
             Call::Create(request) => self.create(request).map(Reply::Create),
+            Call::Get(request) if self.is_unreachable(&request.session_id) => {
+                Err(build_error(Code::Unavailable, "NOT_YET"))
+            }
             Call::Get(request) => self.get(&request.session_id).map(Reply::Get),
             Call::Update(request) => self.update(&request.session_id, request.changes).map(Reply::Update),
             Call::Touch(request) => {
