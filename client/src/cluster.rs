@@ -14,6 +14,7 @@ use tonic::{Request, Response, Status};
 use crate::client::Client;
 use crate::error::Error;
 use crate::retry::{AttemptError, try_each_node};
+use crate::routing::RouteTarget;
 use crate::runtime;
 use crate::transport::Channel;
 use crate::unary::await_with_timeout;
@@ -57,12 +58,10 @@ impl Client {
     /// # Errors
     /// Fails if no node responds within `request_timeout_ms`.
     pub async fn members(&self) -> Result<ListMembersResponse, Error> {
-        let send = |mut node: ClusterRpcClient| async move {
-            self.await_with_request_timeout(node.list_members(ListMembersRequest {}))
-                .await
-                .map_err(AttemptError::classify_idempotent_request_error)
+        let rpc = |channel, request| async move {
+            self.inner.cluster_client_from_channel(channel).list_members(request).await
         };
-        try_each_node(self.inner.cluster_service_clients(), None, send).await
+        self.send_unary_read(RouteTarget::AnyNode, ListMembersRequest {}, rpc).await
     }
 
     /// Returns the assignment of partitions to nodes, as known to the node that responds.
@@ -70,12 +69,10 @@ impl Client {
     /// # Errors
     /// Fails if no node responds within `request_timeout_ms`.
     pub async fn layout(&self) -> Result<Layout, Error> {
-        let send = |mut node: ClusterRpcClient| async move {
-            self.await_with_request_timeout(node.get_layout(GetLayoutRequest {}))
-                .await
-                .map_err(AttemptError::classify_idempotent_request_error)
+        let rpc = |channel, request| async move {
+            self.inner.cluster_client_from_channel(channel).get_layout(request).await
         };
-        try_each_node(self.inner.cluster_service_clients(), None, send).await
+        self.send_unary_read(RouteTarget::AnyNode, GetLayoutRequest {}, rpc).await
     }
 
     /// Previews a membership change without applying it. The plan shows which partitions would move and which

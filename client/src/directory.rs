@@ -120,11 +120,11 @@ impl Client {
 
     /// Sends a request to the directory service, which manages principals and policies. Tries each node in
     /// turn, until one succeeds or returns an error that is not retryable.
-    pub(crate) async fn send_principal_or_policy_request<Payload: Clone, T, F>(
+    pub(crate) async fn send_principal_or_policy_request<Payload: Clone + Send, T: Send, F>(
         &self,
         request: Payload,
         settings: RequestSettings,
-        rpc: impl Fn(PrincipalAndPolicyRpcClient, tonic::Request<Payload>) -> F,
+        rpc: impl Fn(PrincipalAndPolicyRpcClient, tonic::Request<Payload>) -> F + Send,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>> + Send,

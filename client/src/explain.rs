@@ -6,7 +6,6 @@ use sojourn_proto::feed::v1::{ExplainRequest, ExplainResponse};
 use crate::client::Client;
 use crate::error::Error;
 use crate::model::SessionId;
-use crate::retry::{AttemptError, try_each_node};
 use crate::routing::RouteTarget;
 use crate::transport::Channel;
 
@@ -18,14 +17,11 @@ impl Client {
     /// # Errors
     /// Fails if the session is unknown, or if no node responds within `request_timeout_ms`.
     pub async fn explain(&self, namespace: &str, id: &SessionId) -> Result<ExplainResponse, Error> {
-        let nodes = self.inner.clients_for_explain_service(RouteTarget::for_session(namespace, id.reveal()));
-        let explain = |mut node: ExplainServiceClient<Channel>| async move {
-            let request =
-                ExplainRequest { namespace: namespace.to_owned(), session_id: id.reveal().to_owned() };
-            self.await_with_request_timeout(node.explain(request))
-                .await
-                .map_err(AttemptError::classify_idempotent_request_error)
+        let request = ExplainRequest { namespace: namespace.to_owned(), session_id: id.reveal().to_owned() };
+        let bytes_max = self.inner.config.message_bytes_max;
+        let rpc = |channel: Channel, request| async move {
+            ExplainServiceClient::new(channel).max_decoding_message_size(bytes_max).explain(request).await
         };
-        try_each_node(nodes, None, explain).await
+        self.send_unary_read(RouteTarget::for_session(namespace, id.reveal()), request, rpc).await
     }
 }

@@ -35,6 +35,9 @@ pub(super) async fn fetch_initial_layout(
     let channels: Vec<Channel> =
         config.endpoints.iter().map(|seed| dialer.create_channel(seed, None)).collect();
     let deadline = runtime::now() + Duration::from_millis(config.request_timeout_ms.into());
+    // However short the deadline is, a silent endpoint leaves time for the next one.
+    let share_ms = config.request_timeout_ms.div_ceil(if channels.len() > 1 { 2 } else { 1 });
+    let attempt_timeout = Duration::from_millis(config.connect_timeout_ms.min(share_ms).into());
     let try_endpoint = |channel| async move {
         let response = async {
             if dialer.uses_api_key() {
@@ -43,7 +46,7 @@ pub(super) async fn fetch_initial_layout(
                 fetch_layout_from_endpoint(channel, config.region.as_deref(), config.message_bytes_max).await
             }
         };
-        let attempt_deadline = runtime::now() + Duration::from_millis(config.connect_timeout_ms.into());
+        let attempt_deadline = runtime::now() + attempt_timeout;
         let result = tokio::time::timeout_at(deadline.min(attempt_deadline), response).await;
         result.unwrap_or(Err(Error::DeadlineExceeded)).map_err(AttemptError::classify_endpoint_error)
     };

@@ -4,9 +4,11 @@ mod attempt;
 mod builder;
 mod certificates;
 mod layout_watch;
+mod liveness;
 mod node;
 mod node_selection;
 mod routes;
+mod unary_failover;
 mod urls;
 
 use std::fmt;
@@ -20,8 +22,6 @@ use parking_lot::RwLock;
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
 use sojourn_proto::session::PINNED_IDEMPOTENCY_KEY_PREFIX;
 use sojourn_proto::session::v1::{Consistency, ReadOptions, WriteOptions};
-#[cfg(feature = "tokens")]
-use sojourn_proto::token::v1::token_service_client::TokenServiceClient;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -277,16 +277,6 @@ impl Client {
         self.inner.read_cache.as_ref()
     }
 
-    /// Returns a token service client for each node, starting with the nodes in the client's region.
-    #[cfg(feature = "tokens")]
-    pub(crate) fn token_service_clients(&self) -> Vec<TokenServiceClient<Channel>> {
-        self.inner
-            .channels_by_preference(RouteTarget::AnyNode)
-            .into_iter()
-            .map(TokenServiceClient::new)
-            .collect()
-    }
-
     #[cfg(feature = "tokens")]
     pub(crate) fn cluster_id(&self) -> &str {
         &self.inner.config.cluster_id
@@ -359,32 +349,17 @@ impl ClientInner {
         }
     }
 
-    fn cluster_client_from_channel(&self, channel: Channel) -> ClusterServiceClient<Channel> {
+    pub(crate) fn cluster_client_from_channel(&self, channel: Channel) -> ClusterServiceClient<Channel> {
         ClusterServiceClient::new(channel).max_decoding_message_size(self.config.message_bytes_max)
     }
 
     /// Returns a cluster service client for each node, starting with the nodes in the client's region.
     pub(crate) fn cluster_service_clients(&self) -> Vec<ClusterServiceClient<Channel>> {
-        self.channels_by_preference(RouteTarget::AnyNode)
-            .into_iter()
-            .map(|channel| self.cluster_client_from_channel(channel))
+        let nodes = self.nodes_for_unary_request(RouteTarget::AnyNode);
+        nodes
+            .iter()
+            .filter_map(|node| Some(self.cluster_client_from_channel(node.unary_channel()?)))
             .collect()
-    }
-
-    /// Returns a channel to each node, and how many of the first ones are in the preferred region.
-    pub(crate) fn all_channels(&self) -> (Vec<Channel>, usize) {
-        (self.channels_by_preference(RouteTarget::AnyNode), self.routes().table.local_node_count())
-    }
-
-    /// Returns a channel to each node for unary requests, in the order in which a request for `target` should
-    /// try them.
-    fn channels_by_preference(&self, target: RouteTarget) -> Vec<Channel> {
-        if self.dialer.uses_api_key() {
-            return self.url_channels_by_preference();
-        }
-        let routes = self.routes();
-        let order = routes.table.nodes_by_preference(target, self.next_round_robin_offset());
-        order.filter_map(|index| routes.node_pools.get(index)?.unary_channel()).collect()
     }
 
     fn set_routes(&self, routes: RoutingSnapshot) {

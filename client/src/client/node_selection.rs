@@ -1,9 +1,8 @@
-//! Selects the nodes that serve change feed, explain and export requests.
+//! Selects the nodes that serve change feed and export requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sojourn_proto::export::v1::export_service_client::ExportServiceClient;
-use sojourn_proto::feed::v1::explain_service_client::ExplainServiceClient;
 use sojourn_proto::feed::v1::feed_service_client::FeedServiceClient;
 
 use super::ClientInner;
@@ -90,17 +89,6 @@ impl ClientInner {
         let channel = routes.node_pools.get(*replicas.get(position)?)?.unary_channel()?;
         let bytes_max = self.config.message_bytes_max;
         Some(ExportServiceClient::new(channel).max_decoding_message_size(bytes_max))
-    }
-
-    /// Returns one gRPC client per node for the explain service, which reports a session's write history. The
-    /// clients are in the order in which a request for `target` should try them.
-    pub(crate) fn clients_for_explain_service(
-        &self,
-        target: RouteTarget,
-    ) -> Vec<ExplainServiceClient<Channel>> {
-        let bytes_max = self.config.message_bytes_max;
-        let client = |channel| ExplainServiceClient::new(channel).max_decoding_message_size(bytes_max);
-        self.channels_by_preference(target).into_iter().map(client).collect()
     }
 }
 

@@ -5,7 +5,6 @@ use sojourn_proto::cluster::v1::{Layout, Member, PartitionReplicas};
 use sojourn_proto::metadata;
 use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 
-use super::ClientInner;
 use super::layout_watch::InitialLayout;
 use crate::error::{Error, from_unary_failure};
 use crate::transport::Channel;
@@ -32,14 +31,4 @@ pub(super) async fn check_api_key(channel: Channel, addresses: &[String]) -> Res
         vec![PartitionReplicas { replica_ids: nodes.iter().map(|node| node.replica_id).collect() }];
     let layout = Layout { partition_count: 1, nodes, partitions, ..Layout::default() };
     Ok(InitialLayout { layout, preferred_region: region.to_owned() })
-}
-
-impl ClientInner {
-    /// Returns the channels that a unary request tries, healthy ones first. Each URL gets two attempts, because a
-    /// load balancer may choose another node for the second.
-    pub(super) fn url_channels_by_preference(&self) -> Vec<Channel> {
-        let mut pools = self.routes().node_pools.clone();
-        pools.sort_by_cached_key(|pool| pool.health.routing_penalty(false, || self.uptime()));
-        pools.iter().chain(&pools).filter_map(|pool| pool.unary_channel()).collect()
-    }
 }

@@ -96,10 +96,6 @@ impl RoutingTable {
         local_replicas.chain(local_others).chain(remote_replicas).chain(remote_others)
     }
 
-    pub(crate) fn local_node_count(&self) -> usize {
-        self.local_region_node_indexes.len()
-    }
-
     /// Returns the number of partitions that store sessions.
     pub(crate) fn partition_count(&self) -> u32 {
         self.partition_count

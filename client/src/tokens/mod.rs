@@ -21,6 +21,7 @@ pub use verifier::{Claims, TokenRefused, TokenVerifier};
 use crate::client::Client;
 use crate::error::{Details, Error};
 use crate::model::SessionId;
+use crate::routing::RouteTarget;
 use crate::transport::Channel;
 
 type TokenRpcClient = TokenServiceClient<Channel>;
@@ -118,15 +119,8 @@ impl Client {
             audience: audience.to_owned(),
             ..binding
         };
-        let rpc = |mut node: TokenRpcClient, request| async move { node.mint(request).await };
-        self.send_unary_with_failover(
-            self.token_service_clients(),
-            request,
-            self.settings_for_read(None, None),
-            rpc,
-        )
-        .await
-        .map(Into::into)
+        let rpc = |channel, request| async move { TokenRpcClient::new(channel).mint(request).await };
+        self.send_unary_read(RouteTarget::AnyNode, request, rpc).await.map(Into::into)
     }
 
     /// Exchanges a session ID, used as a refresh token, for a new access token and a new session ID. Also
@@ -151,10 +145,9 @@ impl Client {
             ..RefreshRequest::default()
         };
         let _cache_guard = self.invalidate_cache_during_write(namespace, id.reveal());
-        let rpc = |mut node: TokenRpcClient, request| async move { node.refresh(request).await };
+        let rpc = |channel, request| async move { TokenRpcClient::new(channel).refresh(request).await };
         let settings = self.settings_for_read(None, None);
-        let minted: MintResponse =
-            self.send_unary_with_failover(self.token_service_clients(), request, settings, rpc).await?;
+        let minted: MintResponse = self.send_to_responsive_node(request, settings, rpc).await?;
         let id = SessionId::new(&minted.session_id);
         Ok((minted.into(), id))
     }
@@ -168,28 +161,14 @@ impl Client {
     }
 
     async fn fetch_verification_keys(&self) -> Result<GetKeysResponse, Error> {
-        let rpc = |mut node: TokenRpcClient, request| async move { node.get_keys(request).await };
-        self.send_unary_with_failover(
-            self.token_service_clients(),
-            GetKeysRequest {},
-            self.settings_for_read(None, None),
-            rpc,
-        )
-        .await
+        let rpc = |channel, request| async move { TokenRpcClient::new(channel).get_keys(request).await };
+        self.send_unary_read(RouteTarget::AnyNode, GetKeysRequest {}, rpc).await
     }
 
     async fn is_token_active(&self, namespace: &str, token: &str) -> Result<bool, Error> {
         let request = IntrospectRequest { namespace: namespace.to_owned(), access_token: token.to_owned() };
-        let rpc = |mut node: TokenRpcClient, request| async move { node.introspect(request).await };
-        Ok(self
-            .send_unary_with_failover(
-                self.token_service_clients(),
-                request,
-                self.settings_for_read(None, None),
-                rpc,
-            )
-            .await?
-            .active)
+        let rpc = |channel, request| async move { TokenRpcClient::new(channel).introspect(request).await };
+        Ok(self.send_unary_read(RouteTarget::AnyNode, request, rpc).await?.active)
     }
 }
 

@@ -11,7 +11,7 @@ use sojourn_proto::metadata;
 use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::codegen::http::header::AUTHORIZATION;
-use tonic::codegen::http::{HeaderValue, Request, Response};
+use tonic::codegen::http::{HeaderValue, Request, Response, StatusCode};
 use tonic::{Code, Status, transport};
 use tonic_types::{ErrorDetails, StatusExt};
 use tower::{Service, ServiceExt};
@@ -92,6 +92,9 @@ impl UrlChannel {
         request.headers_mut().insert(AUTHORIZATION, self.key.0.clone());
         let channel = self.current.lock().0.clone();
         let response = channel.oneshot(request).await?;
+        if let Some(status) = transient_proxy_error(response.status()) {
+            return Ok(status.into_http());
+        }
         if response
             .headers()
             .get(metadata::REASON)
@@ -127,6 +130,17 @@ impl Service<Request<Body>> for Channel {
             }
         }
     }
+}
+
+/// Translates a proxy's error page, which tonic would report as a corrupt message. A node's gRPC responses always
+/// have the HTTP status 200.
+fn transient_proxy_error(status: StatusCode) -> Option<Status> {
+    let code = match status {
+        StatusCode::TOO_MANY_REQUESTS => Code::ResourceExhausted,
+        _ if status.is_server_error() || status == StatusCode::REQUEST_TIMEOUT => Code::Unavailable,
+        _ => return None,
+    };
+    Some(Status::new(code, format!("a proxy responded with HTTP status {status}")))
 }
 
 fn certificate_required(path: &str) -> Status {

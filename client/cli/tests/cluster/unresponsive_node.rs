@@ -4,9 +4,9 @@ use std::future::IntoFuture;
 
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{LocalBoxFuture, join_all};
 use rustix::process::Signal;
-use sojourn_client::{Changes, Client};
+use sojourn_client::{Auth, Changes, Client, ClientBuilder, Consistency, Error};
 
 use crate::harness::{Cluster, WAIT_TIMEOUT};
 use crate::signal::send_signal;
@@ -97,4 +97,52 @@ async fn global_logouts_and_erasures_avoid_an_unresponsive_node() {
     send_signal(pid, Signal::CONT);
     assert!(logouts.iter().all(Result::is_ok), "{logouts:?}");
     assert!(erasures.iter().all(Result::is_ok), "{erasures:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn frozen_preferred_node_uses_up_no_deadline() {
+    const PORT: u16 = 24_640;
+    // Below `PING_TIMEOUT`, after which any request would fail over.
+    const TIMEOUT_MS: u32 = 8_000;
+    let options = ["--wan", "0ms", "--api-port", &PORT.to_string()];
+    let cluster = Cluster::start_with_options(tempfile::tempdir().unwrap(), "eu,us", 1, &options);
+    let key = std::fs::read_to_string(cluster.data_dir.path().join("api-key")).unwrap();
+    let urls = format!("http://127.0.0.1:{PORT},http://127.0.0.1:{}", PORT + 1);
+    let builder = || ClientBuilder::with_api_key(&urls, &key);
+    let by_url = builder().configure(|it| it.request_timeout_ms(TIMEOUT_MS)).connect().await.unwrap();
+    let config = cluster.default_client_config("eu").request_timeout_ms(TIMEOUT_MS);
+    let client = Client::connect(config).await.unwrap();
+    let login = || Changes::new().auth(Auth::new("ada"));
+    let create = || client.create("shop").changes(login()).consistency(Consistency::All);
+    let minted = create().await.unwrap().id;
+    let refreshed = create().await.unwrap().id;
+    let rotated = create().await.unwrap();
+    let impatient = builder().configure(|mut config| {
+        config.connect_timeout_ms = VERY_LONG_TIMEOUT_MS;
+        config.request_timeout_ms(TIMEOUT_MS / 2)
+    });
+
+    let pid = cluster.node_pid("eu-1");
+    send_signal(pid, Signal::STOP);
+    let failures = join_all([
+        failure("mint", client.access_token("shop", &minted, "orders")),
+        failure("refresh", client.refresh("shop", &refreshed, "orders")),
+        failure("keys", client.token_keys()),
+        failure("members", client.members()),
+        failure("global logout", client.end_all_sessions("shop", "bob")),
+        failure("login", client.rotate("shop", &rotated.id).changes(login()).after(&rotated.token)),
+        failure("mint by URL", by_url.access_token("shop", &minted, "orders")),
+        failure("global logout by URL", by_url.end_all_sessions("shop", "cy")),
+        failure("connect", impatient.connect()),
+    ])
+    .await;
+    send_signal(pid, Signal::CONT);
+    assert!(failures.iter().all(Option::is_none), "{failures:?}");
+}
+
+fn failure<'a, T>(
+    name: &'static str,
+    request: impl IntoFuture<Output = Result<T, Error>> + 'a,
+) -> LocalBoxFuture<'a, Option<String>> {
+    Box::pin(async move { request.await.err().map(|error| format!("{name}: {error}")) })
 }

@@ -4,12 +4,16 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 
+use axum::Router;
+use axum::http::StatusCode;
 use futures::future::BoxFuture;
 use sojourn_client::{
     Auth, Changes, ClientBuilder, Connection, Connector, Consistency, Environment, Error, TokenRefused,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
+use tonic::transport::Server;
+use tonic::transport::server::TcpIncoming;
 
 use crate::harness::{Cluster, eventually};
 
@@ -114,5 +118,24 @@ async fn lost_response_behind_a_balancer_never_applies_an_update_twice() {
         let read = client.get("shop", &id).consistency(Consistency::All).await.unwrap();
         assert_eq!(read.session.counter(COUNTER), count);
         assert_eq!(updated.is_ok(), retry_port == EU_PORT, "{updated:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_fail_over_past_a_proxys_error_page() {
+    const PORT: u16 = 24_630;
+    let (cluster, _) = start("eu", PORT);
+    let key = std::fs::read_to_string(cluster.data_dir.path().join("api-key")).unwrap();
+    for status in [StatusCode::TOO_MANY_REQUESTS, StatusCode::BAD_GATEWAY] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let urls = format!("http://{},http://127.0.0.1:{PORT}", listener.local_addr().unwrap());
+        let proxy = Router::new().fallback(move || async move { (status, "<html></html>") });
+        tokio::spawn(Server::builder().serve_with_incoming(proxy, TcpIncoming::from(listener)));
+        let connect = || ClientBuilder::with_api_key(&urls, &key).connect();
+        // Each new client tries the proxy first.
+        connect().await.unwrap().token_keys().await.unwrap();
+        connect().await.unwrap().end_all_sessions("shop", "ada").await.unwrap();
+        let id = connect().await.unwrap().create("shop").await.unwrap().id;
+        connect().await.unwrap().update("shop", &id, Changes::new().add(COUNTER, 1)).await.unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! Hedged requests: if a node becomes unresponsive, the request is also sent to a second node.
+//! Watches a slow attempt's node. If it is unresponsive, the request is also sent to a second node (hedging), or fails over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,8 +7,10 @@ use sojourn_proto::session::v1::BatchGetRequest;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 
+use crate::client::liveness::capped;
 use crate::client::node::NodeConnectionPool;
 use crate::client::{ClientInner, RequestSettings};
+use crate::error::Error;
 use crate::retry::AttemptError;
 use crate::runtime;
 
@@ -32,7 +34,7 @@ impl ClientInner {
         tokio::select! {
             biased;
             outcome = &mut first => return outcome,
-            () = self.wait_until_unresponsive(node) => {}
+            () = self.wait_until_unresponsive(node, LIVENESS_PROBE_INTERVAL, settings) => {}
         }
         let Some(second_node) = second_node() else { return first.await };
         let second = self.attempt_at_node(&second_node, None, call, settings);
@@ -53,23 +55,48 @@ impl ClientInner {
         }
     }
 
+    /// Sends the request to `node`, and gives up if that node is unresponsive for the attempt timeout. The request
+    /// must be safe to retry at another node.
+    pub(super) async fn attempt_while_responsive(
+        &self,
+        node: &NodeConnectionPool,
+        call: &Call,
+        settings: RequestSettings,
+    ) -> Result<Reply, AttemptError> {
+        let interval = Duration::from_millis(self.config.attempt_timeout_ms.into()) / 2;
+        tokio::select! {
+            biased;
+            outcome = self.attempt_at_node(node, None, call, settings) => outcome,
+            () = self.wait_until_unresponsive(node, interval, settings) => {
+                node.health.record_failure(self.uptime(), 0);
+                Err(AttemptError::Retryable(Error::DeadlineExceeded))
+            }
+        }
+    }
+
     /// Completes when `node` fails a liveness probe.
     ///
     /// A slow request does not prove that the node is down, because the node may be looking the session up in
     /// other regions. The probe is an empty batch read, which a live node answers immediately.
-    async fn wait_until_unresponsive(&self, node: &NodeConnectionPool) {
+    async fn wait_until_unresponsive(
+        &self,
+        node: &NodeConnectionPool,
+        interval: Duration,
+        settings: RequestSettings,
+    ) {
+        let interval = capped(interval, settings.deadline);
         loop {
-            tokio::time::sleep(LIVENESS_PROBE_INTERVAL).await;
+            tokio::time::sleep(interval).await;
             let responses_before = node.response_count();
             let Some(pipeline) = node.next_pipeline() else { return };
             let empty_batch =
                 BatchGetRequest { namespace: "default".to_owned(), ..BatchGetRequest::default() };
-            let timeout_ms = u32::try_from(LIVENESS_PROBE_INTERVAL.as_millis()).unwrap_or(u32::MAX);
+            let timeout_ms = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
             let probe = pipeline.send_request(
                 Call::BatchGet(empty_batch),
                 None,
                 timeout_ms,
-                runtime::now() + LIVENESS_PROBE_INTERVAL,
+                runtime::now() + interval,
             );
             if probe.await.is_err() && node.response_count() == responses_before {
                 return;

@@ -97,6 +97,8 @@ impl RetryableRequest for RoutedRequest<'_> {
         let outcome = if self.should_hedge() {
             let next_node = || self.choose_next_node().map(|(_, node_pool)| node_pool);
             self.client.attempt_with_hedging(&node_pool, next_node, &self.request, self.settings).await
+        } else if self.should_watch_node() {
+            self.client.attempt_while_responsive(&node_pool, &self.request, self.settings).await
         } else {
             self.client.attempt_at_node(&node_pool, required_incarnation, &self.request, self.settings).await
         };
@@ -144,6 +146,14 @@ impl RoutedRequest<'_> {
             failures,
         )?;
         Some((index, Arc::clone(node)))
+    }
+
+    /// Returns true if a frozen node would use up the deadline, although another one could serve the request.
+    fn should_watch_node(&self) -> bool {
+        self.can_retry_at_another_node
+            && self.client.config.retries_max > 0
+            && self.tried_node_indexes.len() < self.routes.node_pools.len()
+            && self.client.attempt_deadline_and_timeout(self.settings).0 >= self.settings.deadline
     }
 
     /// Returns true if the request may also be sent to a second node when the first seems unresponsive.
