@@ -41,6 +41,8 @@ from django.contrib import auth  # noqa: E402
 from django.contrib.auth.backends import BaseBackend  # noqa: E402
 from django.contrib.auth.models import User, update_last_login  # noqa: E402
 
+from sojourn.django import end_all_sessions  # noqa: E402
+
 # The site has no user table.
 auth.user_logged_in.disconnect(update_last_login, dispatch_uid="update_last_login")
 passwords = {}
@@ -71,6 +73,7 @@ def run_steps(request):
         "set": session.__setitem__,
         "login": lambda user: auth.login(request, User(pk=user)),
         "logout": lambda: auth.logout(request),
+        "logout_others": lambda: end_all_sessions(User(pk=session[auth.SESSION_KEY]), keep=session),
         "cycle": session.cycle_key,
         "acycle": async_to_sync(session.acycle_key),
         "alogout": lambda: async_to_sync(auth.alogout)(request),

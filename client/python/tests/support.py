@@ -7,6 +7,7 @@ import subprocess
 import time
 from contextlib import contextmanager
 from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
 
 import sojourn
 
@@ -41,6 +42,13 @@ def is_gone(client, session_id):
     except sojourn.SessionGoneError:
         return True
     return False
+
+
+def log_out_at_provider(sid):
+    """Sends eu an OIDC logout for the namespace `shop`."""
+    send = build_opener(ProxyHandler({})).open
+    with send(f"{os.environ['PROVIDER_URL']}/logout-token/{sid}") as token:
+        send(f"{EU}/oidc/sso/backchannel-logout", b"logout_token=" + token.read()).close()
 
 
 def cli(*words):

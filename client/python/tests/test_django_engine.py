@@ -230,6 +230,25 @@ def test_parallel_requests_during_a_secret_key_rotation(get_user):
     assert SessionStore(key).keys() >= {"a", "b"}
 
 
+@pytest.mark.parametrize("get_user", [auth.get_user, async_to_sync(auth.aget_user)], ids=["sync", "async"])
+def test_a_secret_key_rotation_does_not_pass_for_a_password_change(get_user):
+    key = post(Client(), ["login", 1]).cookies["sessionid"].value
+    late = SessionStore(key)
+    late.keys()
+    SessionStore(key).cycle_key()
+    with override_settings(SECRET_KEY="new", SECRET_KEY_FALLBACKS=[settings.SECRET_KEY]):
+        late.cycle_key()
+        get_user(SimpleNamespace(session=late))
+    assert late.session_key == key
+
+
+def test_logging_out_other_devices_keeps_the_key_while_the_regions_are_connected():
+    client = Client()
+    post(client, ["login", 1])
+    assert "sessionid" not in post(client, ["logout_others"]).cookies
+    assert post(client).json()[USER] == "1"
+
+
 def test_reserved_names_are_rejected():
     with pytest.raises(sojourn.InvalidRequestError):
         saved(**{"sojourn:x": 1})

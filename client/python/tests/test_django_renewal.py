@@ -1,23 +1,15 @@
 """`cycle_key` for a logged-in user, and the requests and logouts that race with it."""
 
-import os
 from contextlib import nullcontext
-from urllib.request import ProxyHandler, build_opener
 
 import pytest
 from browsing import check_at_gateway, converge, new_user
-from support import EU, US, eventually, is_gone, partition
+from support import US, eventually, is_gone, log_out_at_provider, partition
 
 import sojourn
 
 USER = "_auth_user_id"
 RENEWALS = ["cycle", "acycle", "change_password", "achange_password"]
-
-
-def log_out_at_provider(sid):
-    send = build_opener(ProxyHandler({})).open
-    with send(f"{os.environ['PROVIDER_URL']}/logout-token/{sid}") as token:
-        send(f"{EU}/oidc/sso/backchannel-logout", b"logout_token=" + token.read()).close()
 
 
 LOGOUTS = {
@@ -93,27 +85,102 @@ def test_deleting_the_old_key_is_a_logout_except_in_the_renewing_request(browser
 
 @pytest.mark.parametrize("refuse", [False, True])
 @pytest.mark.parametrize("renewal", RENEWALS)
-def test_a_renewal_is_not_another_login(browser, nodes, user, set_policy, renewal, refuse):
+def test_a_renewal_counts_once_toward_the_session_limit(browser, nodes, user, set_policy, renewal, refuse):
     set_policy(sessions_max=1, refuse_beyond_sessions_max=refuse)
     (before,) = nodes["eu"].list_sessions(user)
     stolen = browser.copy()
     written = browser.visit("eu", ["set", "a", 1], [renewal], ["set", "b", 2])
     assert browser.visit("eu", ["get_user"]) == written
-    assert [(after.ref, after.login_at) for after in nodes["eu"].list_sessions(user)] == [(before.ref, before.login_at)]
+    assert [(after.ref, after.device) for after in nodes["eu"].list_sessions(user)] == [(before.ref, before.device)]
     assert [check_at_gateway(US, each).status for each in (browser, stolen)] == [200, 401]
     assert stolen.visit("eu") == {}
 
 
+def test_a_renewal_keeps_the_current_login_and_adds_no_attributes(browser, nodes, user):
+    browser.visit("eu", ["cycle"])
+    key = browser.cookies["sessionid"]
+    nodes["eu"].update(key, login=sojourn.Login(user, level=2, roles=("admin", "staff")))
+    with browser.slow_request("eu", [["load"]], [["cycle"]]):
+        before = nodes["eu"].update(key, login=sojourn.Login(user, level=2, roles=("staff",)))
+    after = nodes["eu"].get(browser.cookies["sessionid"])
+    assert (after.login, len(after.attributes)) == (before.login, len(before.attributes))
+
+
 @pytest.mark.parametrize(("region", "network"), [("eu", nullcontext), ("us", nullcontext), ("us", partition)])
-def test_both_responses_to_a_double_click_have_a_working_cookie(browser, nodes, user, region, network):
-    second = browser.copy()
-    with network(), second.slow_request(region, [["set", "second", 1]], [["change_password"]]) as response:
-        browser.visit("eu", ["change_password"])
-    assert response.result()[0] == 200
-    for each in (browser, second):
-        converge(nodes, each)
-        assert each.visit("eu", ["get_user"]).keys() >= {USER, "second"}
+def test_each_response_to_a_double_click_has_its_own_working_cookie(browser, nodes, region, network):
+    views = [
+        lambda user: [["change_password"]],
+        lambda user: [["achange_password"]],
+        lambda user: [["login", user], ["cycle"]],
+        lambda user: [["cycle"], ["set", USER, user]],
+        lambda user: [["cycle"], ["set", USER, f"{user}0"]],
+    ]
+    if network is partition:
+        views.append(lambda user: [["cycle"]])
+    firsts = [browser.copy() for _ in views]
+    programs = [view(log_in(first, nodes)) for view, first in zip(views, firsts, strict=True)]
+    clicks = []
+    with network():
+        for first, steps in zip(firsts, programs, strict=True):
+            second = first.copy()
+            with second.slow_request(region, [["load"]], steps) as response:
+                clicks.append((first, second, first.visit("eu", *steps)))
+            assert response.result()[0] == 200, steps
+    for first, second, written in clicks:
+        assert first.cookies["sessionid"] != second.cookies["sessionid"]
+        for each in (first, second):
+            converge(nodes, each)
+            assert each.visit("eu") == each.visit("us") == written
+
+
+@pytest.mark.parametrize("renewal", ["cycle", "acycle"])
+def test_the_old_key_alone_gains_nothing_from_a_concurrent_renewal(browser, nodes, user, renewal):
+    copied = browser.copy()
+    cookies = dict(copied.cookies)
+    with copied.slow_request("eu", [["load"]], [[renewal]]) as late:
+        browser.visit("eu", ["cycle"])
+    assert late.result()[0] == 200
+    assert copied.cookies == cookies
+    assert copied.visit("eu") == {}
+    assert browser.visit("eu")[USER] == user
     assert len(nodes["eu"].list_sessions(user)) == 1
+
+
+@pytest.mark.parametrize("logout", ["logout", "global"])
+def test_a_logout_between_two_clicks_interrupts_the_second(browser, nodes, user, logout):
+    with browser.copy().slow_request("eu", [["load"]], [["change_password"]]) as second:
+        browser.visit("eu", ["change_password"])
+        LOGOUTS[logout](nodes["eu"], browser, user)
+    assert second.result()[0] == 400
+    assert nodes["eu"].list_sessions(user) == []
+
+
+def test_a_renewed_copy_does_not_inherit_a_password_change(browser, nodes, user):
+    copied = browser.copy()
+    with partition():
+        copied.visit("us", ["cycle"])
+        browser.visit("eu", ["change_password"])
+    converge(nodes, browser)
+    assert browser.visit("eu", ["get_user"])[USER] == user
+    assert copied.visit("eu", ["get_user"]) == {}
+
+
+def test_logging_out_other_devices_ends_a_copy_that_was_renewed_across_a_partition(browser, nodes):
+    owners = {(step, order): browser.copy() for step in ("load", "cycle") for order in ("before", "after")}
+    users = {case: log_in(owner, nodes) for case, owner in owners.items()}
+    copies = {case: owner.copy() for case, owner in owners.items()}
+    with partition():
+        for (step, order), owner in owners.items():
+            if order == "before":
+                copies[step, order].visit("us", ["cycle"])
+            owner.visit("eu", [step], ["logout_others"])
+            if order == "after":
+                copies[step, order].visit("us", ["cycle"])
+    for case, owner in owners.items():
+        converge(nodes, owner)
+        for region, node in nodes.items():
+            eventually(lambda node=node, case=case: is_gone(node, copies[case].cookies["sessionid"]))
+            assert owner.visit(region)[USER] == users[case], case
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,8 @@ class Browser:
     interim_key: str | None = None
     """An anonymous session that stands in for the session cookie's, so that login forms work without replacing it."""
     device: str = ""
+    is_awaiting_response: bool = False
+    """Whether a new key can still reach the browser."""
     is_receiving_cookie: bool = False
     """Whether the current save is the middleware's. No other save is sure to be followed by a cookie."""
     needs_cookie_renewal: bool = False

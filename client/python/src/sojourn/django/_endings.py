@@ -7,7 +7,13 @@ import contextlib
 from django.contrib.auth import SESSION_KEY as USER_FIELD
 
 from .. import _decode as decode
-from ..errors import SessionGoneError, SessionRevokedError, SessionRotatedError
+from ..errors import (
+    SessionAlreadyRotatedError,
+    SessionGoneError,
+    SessionRevokedError,
+    SessionRotatedError,
+    SojournError,
+)
 from ._records import Record
 from ._settings import get_client
 
@@ -19,6 +25,12 @@ _OVERLAP_MS = 5_000
 
 def was_ended_by_request(error: SessionGoneError) -> bool:
     return isinstance(error, SessionRotatedError) or error.metadata.get("revoke_reason") in (REPLACED, LOGOUT)
+
+
+def was_replaced(error: SojournError) -> bool:
+    """Returns whether another request has given the session a new key."""
+    is_rotated = isinstance(error, SessionRotatedError | SessionAlreadyRotatedError)
+    return is_rotated or error.metadata.get("revoke_reason") == REPLACED
 
 
 def was_just_renewed(error: SessionGoneError) -> bool:

@@ -29,3 +29,7 @@ def session_id(key: str) -> str:
 
 def is_short(session_id: str) -> bool:
     return len(session_id.partition("~")[0]) == _SHORT_ID_LENGTH
+
+
+def is_renewed(session_id: str) -> bool:
+    return "~" in session_id

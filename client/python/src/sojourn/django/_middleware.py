@@ -41,6 +41,7 @@ class SessionMiddleware(middleware.SessionMiddleware):
         session = request.session
         if isinstance(session, SessionStore):
             browser = session._browser
+            browser.is_awaiting_response = True
             browser.causal_token = request.COOKIES.get(settings.SESSION_COOKIE_NAME + _CAUSAL_SUFFIX) or None
             browser.interim_key = request.COOKIES.get(settings.SESSION_COOKIE_NAME + _INTERIM_SUFFIX) or None
             browser.device = _NOT_PRINTABLE.sub("?", request.META.get("HTTP_USER_AGENT", "")[:_DEVICE_BYTES_MAX])
@@ -55,6 +56,7 @@ class SessionMiddleware(middleware.SessionMiddleware):
             # Django does not save a session that has neither fields nor a key.
             session._end_unreachable_if_cleared()
         browser = session._browser
+        browser.is_awaiting_response = False
         browser.is_receiving_cookie = True
         try:
             response = super().process_response(request, response)

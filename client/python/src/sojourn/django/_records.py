@@ -8,7 +8,6 @@ from datetime import datetime, timedelta, timezone
 from typing import Any
 
 from django.contrib.sessions.backends.base import SessionBase
-from django.utils.crypto import salted_hmac
 
 from .. import _decode as decode
 from .. import _encode as encode
@@ -16,7 +15,7 @@ from .. import _sessions
 from .._encode import Message
 from ..errors import InvalidRequestError, NotYetError, SessionGoneError, SessionNotFoundError, UnavailableError
 from ..models import Login, RawValue
-from . import _fields, _keys, _requests
+from . import _fields, _keys, _password_hash, _requests
 from ._browser import Browser
 from ._fields import EXPIRY_FIELD, RESERVED_PREFIX, Attributes, Fields
 from ._settings import get_options
@@ -85,6 +84,7 @@ class Records:
     def update(self, record: Record, fields: Fields) -> None:
         """Writes only the fields that differ from the record."""
         changed, removed = _fields.diff(record.attributes, fields, self.serializer)
+        changed |= _password_hash.copy_to_write(record.id, record.attributes, changed)
         idle_timeout = self._idle_timeout(fields)
         message: Message = {"changes": {"setAttributes": changed, "removeAttributes": removed}, "touch": True}
         # Writing an unchanged timeout could undo a concurrent `set_expiry`.
@@ -106,18 +106,24 @@ class Records:
             record.attributes.pop(name, None)
 
     def renew(self, record: Record) -> None:
-        """Rotates the ID, so that every logout of the old key also ends the new one.
-
-        Concurrent renewals, as after a double click, get the same ID at any node.
-        """
-        # Nodes derive the new ID from this key, so the old ID alone must not reveal it.
-        key = salted_hmac("sojourn.django.renewal", record.id, algorithm="sha256").digest()
-        # A long key keeps the only format that the previous release of this package accepts.
-        options: dict[str, Any] = {"grace": 0, "idempotency_key": key, "short_id": _keys.is_short(record.id)}
+        """Rotates to a random ID. The record stays, so every logout of the old key also ends the new one."""
 
         def rotate(token: str) -> Message:
-            # Writing the login again would move it up in the eviction order, and could restore a removed role.
-            return _requests.issue_id(_sessions.rotate(_requests.scope(), record.id, causal_token=token, **options))
+            # Nodes keep both IDs of a double click only if each rotation writes the login. The login that this
+            # request loaded could restore a role that was removed since, so read it again.
+            current = _requests.get(record.id, token)
+            state = current["session"]
+            call = _sessions.rotate(
+                _requests.scope(),
+                record.id,
+                remove=_password_hash.copy_names(state["attributes"]),
+                login=decode.login(state["auth"]) if "auth" in state else None,
+                grace=0,
+                # A long key keeps the only format that the first release of this package accepts.
+                short_id=_keys.is_short(record.id),
+                causal_token=decode.opaque(current["causalToken"]),
+            )
+            return _requests.issue_id(call)
 
         try:
             response = rotate(record.causal_token)
@@ -165,12 +171,14 @@ class Records:
 
     def _decode(self, key: str, response: Message) -> tuple[Record, Fields]:
         state = response["session"]
-        fields = _fields.decode(state["attributes"], self.serializer)
+        session_id = _keys.session_id(key)
+        attributes = _password_hash.as_seen_by(session_id, state["attributes"])
+        fields = _fields.decode(attributes, self.serializer)
         record = Record(
             key=key,
-            id=_keys.session_id(key),
+            id=session_id,
             user=_fields.user(fields),
-            attributes=state["attributes"],
+            attributes=attributes,
             causal_token=decode.opaque(response["causalToken"]),
             auth=state.get("auth"),
             feed_key=state["feedKey"],

@@ -8,6 +8,7 @@ import sys
 from typing import Any
 
 from asgiref.sync import sync_to_async
+from django.contrib.auth import HASH_SESSION_KEY as HASH_FIELD
 from django.contrib.auth import SESSION_KEY as USER_FIELD
 from django.contrib.auth import aget_user, get_user
 from django.contrib.sessions.backends.base import CreateError, SessionBase, UpdateError
@@ -63,6 +64,10 @@ class SessionStore(SessionBase):
         # A session that a hash check has left alive, and that a logout in this request must still end.
         self._spared: Record | None = None
         self._was_cleared = False
+        # Whether this request has logged a user in or changed their password, and so has more than a cookie.
+        self._has_credentials = False
+        # Whether `cycle_key` found that a concurrent request had already replaced the key.
+        self._has_lost_key = False
 
     @property
     def causal_token(self) -> str | None:
@@ -79,15 +84,19 @@ class SessionStore(SessionBase):
         return Storage(self, self._browser)
 
     def __setitem__(self, key: str, value: Any) -> None:
+        is_new_password = key == HASH_FIELD and value != self.get(key) and not _is_called_by_hash_check()
         super().__setitem__(key, value)
-        if key != USER_FIELD or isinstance(self._stored, PreviousRecord):
+        if key != USER_FIELD and not is_new_password:
             return
+        user = _fields.user(self._session)
+        self._has_credentials = user is not None
+        is_new_user = key == USER_FIELD and user != (self._stored.user if self._stored else None)
         # Replace the session now, so that receivers of `user_logged_in` see its final key.
-        if _fields.user(self._session) != (self._stored.user if self._stored else None):
+        if self._has_lost_key or (is_new_user and not isinstance(self._stored, PreviousRecord)):
             self.cycle_key()
 
     async def aset(self, key: str, value: Any) -> None:
-        if key == USER_FIELD:
+        if key in (USER_FIELD, HASH_FIELD) and not _is_called_by_hash_check():
             await sync_to_async(self.__setitem__)(key, value)
         else:
             await super().aset(key, value)
@@ -207,6 +216,7 @@ class SessionStore(SessionBase):
         self._stored = stored
         if stored.key != self.session_key:
             self._session_key = stored.key
+            self._has_lost_key = False
             self.modified = True
         if isinstance(stored, PreviousRecord):
             self._browser.needs_cookie_renewal = True
@@ -224,14 +234,25 @@ class SessionStore(SessionBase):
                 self._remember(self._storage.change_key(old, fields))
                 self._ended_keys.add(old_key)
                 if self._stored is old:
-                    # The fields need their own write, because the second rotation of a double click changes nothing.
                     self._storage.save(old, fields)
             except (SessionGoneError, SessionAlreadyRotatedError) as error:
-                # Otherwise the middleware would save the fields, or send the ended session's cookie.
-                self.modified = False
-                raise SessionInterrupted(_INTERRUPTED) from error
+                self._handle_ended_key(error)
         # For a site with its own authentication, this call is the only sign of a login.
         self._take_over_cookie()
+
+    def _handle_ended_key(self, error: SojournError) -> None:
+        """Finishes a `cycle_key` that lost a race with a logout, or with another renewal as in a double click."""
+        if not _endings.was_replaced(error):
+            # Otherwise the middleware would save the fields, or send the ended session's cookie.
+            self.modified = False
+            raise SessionInterrupted(_INTERRUPTED) from error
+        if self.session_key is not None and self._has_credentials:
+            self._ended_keys.add(self.session_key)
+            self.create()
+        else:
+            # A new session would escape the logouts of the renewed one, so the old key alone does not get one.
+            # Django stores a login or a new password only after `cycle_key`, so `__setitem__` tries again.
+            self._has_lost_key = True
 
     def _take_over_cookie(self) -> None:
         """Ends the unreachable session that a login replaces. The login succeeds in any case."""

@@ -6,13 +6,16 @@ import contextlib
 from typing import TYPE_CHECKING
 
 from asgiref.sync import sync_to_async
+from django.contrib.auth import SESSION_KEY as USER_FIELD
+from django.contrib.sessions.exceptions import SessionInterrupted
 
-from ..errors import InvalidRequestError, SessionGoneError
+from ..errors import InvalidRequestError, SessionGoneError, SojournError, UnavailableError
 from ..models import ErasureReceipt, Receipt, SessionSummary, Wait
 from . import _keys
 from ._browser import Browser
 from ._records import Records
-from ._settings import get_client
+from ._settings import get_client, get_options
+from ._store import SessionStore
 from ._switch import Switch
 
 if TYPE_CHECKING:
@@ -34,6 +37,11 @@ def list_sessions(user: Model) -> list[SessionSummary]:
 
 def end_all_sessions(user: Model, *, keep: SessionBase | None = None, wait: Wait | None = None) -> Receipt:
     """Logs a user out in every region. Pass `request.session` as `keep` to exempt the current session."""
+    principal = _principal(user)
+    if isinstance(keep, SessionStore):
+        # A failed renewal must not prevent the logout.
+        with contextlib.suppress(SojournError, SessionInterrupted):
+            _renew_if_partitioned(keep)
     kept_id = None
     if keep is not None and keep.session_key is not None:
         kept_id = _keys.session_id(keep.session_key)
@@ -41,7 +49,19 @@ def end_all_sessions(user: Model, *, keep: SessionBase | None = None, wait: Wait
             # The logout covers every session that is adopted after it.
             with contextlib.suppress(SessionGoneError):
                 switch.find(keep.session_key, must_adopt=True)
-    return get_client().end_all_sessions(_principal(user), keep=kept_id, wait=wait)
+    return get_client().end_all_sessions(principal, keep=kept_id, wait=wait)
+
+
+def _renew_if_partitioned(session: SessionStore) -> None:
+    """An unreachable region may have renewed a copy of the cookie. That key would replace this one, and be kept."""
+    if session.session_key is None or not session._browser.is_awaiting_response:
+        return
+    session_id = _keys.session_id(session.session_key)
+    try:
+        get_client().get(session_id, consistency="all", causal_token="", timeout=get_options().causal_wait)
+    except UnavailableError:
+        if USER_FIELD in session:
+            session.cycle_key()
 
 
 def erase_user(user: Model) -> ErasureReceipt:
