@@ -56,3 +56,7 @@ def test_allauth_user_sessions_on_postgresql(cluster, engine):
 
 def test_more_seeds_of_the_differential_test(python, cluster, tmp_path):
     run_package_tests(python, cluster, "test_django_differential.py", tmp_path, DIFFERENTIAL_SEEDS=300)
+
+
+def test_logouts_during_a_switch(python, cluster, tmp_path):
+    run_package_tests(python, cluster, "test_django_switch_logouts.py", tmp_path)

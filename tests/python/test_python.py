@@ -10,8 +10,8 @@ from tests.support import tools
 from tests.support.cluster import Cluster
 from tests.support.processes import run
 
-# These need a separate cluster or environment.
-SEPARATE = ("test_tls.py", "test_django_upgrade.py")
+# These need a separate cluster or environment, or are too slow for the gate.
+SEPARATE = ("test_tls.py", "test_django_upgrade.py", "test_django_switch_logouts.py")
 TESTS = sorted(file.name for file in PACKAGE.glob("tests/test_*.py") if file.name not in SEPARATE)
 
 

@@ -2,53 +2,42 @@
 
 import threading
 from contextlib import contextmanager
-from datetime import datetime, timedelta, timezone
+from datetime import timedelta
 from importlib import import_module
 from unittest import mock
 
 import pytest
-from django.conf import settings
+from django.contrib.sessions.backends import cache, db, file
 from django.contrib.sessions.backends.base import UpdateError
 from django.contrib.sessions.exceptions import SessionInterrupted
 from django.core.cache.backends.locmem import LocMemCache
+from django.core.exceptions import ImproperlyConfigured
 from django.db import transaction
 from django.test import Client, override_settings
 from django_site import User
 from support import DEADLINE_S, partition
+from switching import AFTER, BEFORE, FIELDS, USER, browser_with, instance, visit, write
 
 import sojourn
+from sojourn import django as engine
 from sojourn.django import SessionStore, end_all_sessions, erase_user, get_client, list_sessions
 
-USER = "_auth_user_id"
-FIELDS = {USER: "1", "cart": ["apple"]}
-BEFORE = timedelta(hours=1)
-AFTER = timedelta(minutes=-1)
 
-
-def only(engine):
-    return pytest.mark.parametrize("previous", [engine], indirect=True)
-
-
-def instance(until_switch, **options):
-    """Runs a block in an application instance whose clock is so far from the switch."""
-    switch_at = datetime.now(timezone.utc) + until_switch
-    return override_settings(SOJOURN={**settings.SOJOURN, "SWITCH_AT": switch_at.isoformat(), **options})
+def only(name):
+    return pytest.mark.parametrize("previous", [name], indirect=True)
 
 
 @pytest.fixture(params=["db", "cache", "cached_db", "file"])
-def previous(request, database, namespace, tmp_path_factory):
-    engine = f"django.contrib.sessions.backends.{request.param}"
+def previous(request, database, namespace, tmp_path, monkeypatch):
+    name = f"django.contrib.sessions.backends.{request.param}"
+    # The file engine reads SESSION_FILE_PATH only once.
+    monkeypatch.setattr(file.SessionStore, "_storage_path", str(tmp_path), raising=False)
+    db.SessionStore.get_model_class().objects.all().delete()
     with (
-        override_settings(ALLOWED_HOSTS=["testserver"], SESSION_FILE_PATH=tmp_path_factory.getbasetemp()),
-        instance(AFTER, PREVIOUS_ENGINE=engine, PREVIOUS_TIMEOUT=DEADLINE_S, NAMESPACE=namespace),
+        override_settings(ALLOWED_HOSTS=["testserver"]),
+        instance(AFTER, PREVIOUS_ENGINE=name, PREVIOUS_TIMEOUT=DEADLINE_S, NAMESPACE=namespace),
     ):
-        yield import_module(engine).SessionStore
-
-
-def write(session, **fields):
-    session.update(fields)
-    session.save()
-    return session.session_key
+        yield import_module(name).SessionStore
 
 
 @pytest.fixture
@@ -69,16 +58,6 @@ def loaded_before_switch(key):
         session = SessionStore(key)
         session.keys()
     return session
-
-
-def browser_with(key):
-    client = Client()
-    client.cookies["sessionid"] = key
-    return client
-
-
-def visit(client, *steps):
-    return client.post("/", list(steps), content_type="application/json").json()
 
 
 @contextmanager
@@ -114,7 +93,7 @@ def test_old_instances_share_all_sessions_before_the_switch(previous):
         for step in (["set", "a", 1], ["login", 1], ["cycle"], ["login", 2], ["set", "a", 2]):
             fields = visit(client, step)
             key = client.cookies["sessionid"].value
-            assert previous(key).load() == fields
+            assert previous(key).load() == {**fields, "_sojourn_login_proof": mock.ANY}
         write(previous(key), b=1)
         assert visit(client)["b"] == 1
         visit(client, ["logout"])
@@ -242,3 +221,31 @@ def test_adoption_and_logout_while_the_other_region_is_down(previous, key):
         SessionStore().delete(ended)
         restore(previous, ended)
         assert SessionStore(ended).load() == {}
+
+
+def test_a_sweep_deletes_what_a_rollback_would_revive(previous, key, monkeypatch):
+    monkeypatch.setattr("sojourn.django._previous._PAGE_SIZE", 7)
+    assert SessionStore(key).load() == FIELDS
+    restore(previous, key)
+    ended = [write(previous(), **{USER: "2"}) for _ in range(20)]
+    end_all_sessions(User(pk=2))
+    with instance(BEFORE):
+        alive = [write(previous(), a=1), write(SessionStore(), **{USER: "2"})]
+    keys = [key, *ended, *alive, "0" * 32]
+    result = engine.sweep_previous_sessions(keys if previous is cache.SessionStore else None)
+    assert result == engine.SweepResult(kept=2, deleted=21)
+    assert list(filter(previous().exists, keys)) == alive
+    assert list_sessions(User(pk=2)) == []
+
+
+@only("cache")
+def test_a_sweep_reports_what_it_cannot_do(key):
+    with pytest.raises(ImproperlyConfigured, match="pass their keys"):
+        engine.sweep_previous_sessions()
+    with pytest.raises(sojourn.InvalidRequestError, match="cache prefix"):
+        engine.sweep_previous_sessions([cache.KEY_PREFIX + key])
+    with partition():
+        assert engine.sweep_previous_sessions([key]) == engine.SweepResult(unverified=1)
+    end_all_sessions(User(pk=1))
+    with mock.patch.object(LocMemCache, "delete", side_effect=OSError), pytest.raises(sojourn.UnavailableError):
+        engine.sweep_previous_sessions([key])

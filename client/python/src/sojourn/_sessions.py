@@ -37,17 +37,20 @@ def create(
     short_id: bool = False,
     adopted_id: str | None = None,
     switched_at: datetime | None = None,
+    login_proof: str | None = None,
     **options: Unpack[WriteOptions],
 ) -> Call[Session]:
     """Creates a session. Keep its `id`, which cannot be retrieved later.
 
     With `switched_at`, it adopts `adopted_id` from a store that the application stopped using at that time.
+    Every logout then applies to the session, except those that precede its `login_proof`.
     """
     fields = {
         # Older nodes reject the field even if it is false.
         "shortId": short_id or None,
         "adoptedSessionId": adopted_id,
         "switchedAtMs": None if switched_at is None else int(switched_at.timestamp() * 1000),
+        "loginProof": login_proof,
         "idleTimeoutMs": encode.milliseconds(idle_timeout),
         "absoluteTimeoutMs": encode.milliseconds(absolute_timeout),
         "clampTimeouts": clamp_timeouts,

@@ -23,6 +23,11 @@ REPLACED = "replaced"
 _OVERLAP_MS = 5_000
 
 
+def has_record(error: SojournError) -> bool:
+    """Returns whether Sojourn has the session or its tombstone, although it rejected the request."""
+    return isinstance(error, SessionRevokedError | SessionRotatedError) or "id_taken_until_ms" in error.metadata
+
+
 def was_ended_by_request(error: SessionGoneError) -> bool:
     return isinstance(error, SessionRotatedError) or error.metadata.get("revoke_reason") in (REPLACED, LOGOUT)
 

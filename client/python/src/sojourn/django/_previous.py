@@ -2,26 +2,33 @@
 
 from __future__ import annotations
 
+import copy
 import logging
+import os
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from typing import Any, TypeVar
 
-from django.contrib.sessions.backends import cache, db
+from django.contrib.sessions.backends import cache, db, file
 from django.contrib.sessions.backends.base import UpdateError
+from django.core.exceptions import ImproperlyConfigured
 from django.db import close_old_connections, connections, router, transaction
 
 from .._fork import ProcessLocal
 from ..errors import NotYetError
+from . import _fields, _keys
 from ._fields import Fields
 
 T = TypeVar("T")
 
 _THREADS_MAX = 16
 _PROBE_KEY = "sojourn.django.probe"
+_PAGE_SIZE = 1_000
+# Django reserves the underscore. Earlier releases of this package would not adopt a field with its own reserved prefix.
+_PROOF_FIELD = "_sojourn_login_proof"
 _logger = logging.getLogger("sojourn.django")
 
 
@@ -29,7 +36,21 @@ class PreviousEngineError(NotYetError):
     """The previous engine failed or timed out, so its sessions may be alive."""
 
 
+<<<<<<< HEAD
 class PreviousEngine:
+=======
+class PreviousRecord:
+    """A session in the previous engine, as this request last read or wrote it."""
+
+    def __init__(self, key: str, fields: Fields, proof: str | None) -> None:
+        self.key = key
+        self.fields = copy.deepcopy(fields)
+        self.user = _fields.user(fields)
+        self.proof = proof
+
+
+class PreviousEngine(ProcessLocal):
+>>>>>>> 42f4dac6 (wip)
     def __init__(self, store_class: type[Any], switch_at: datetime, timeout: float | None) -> None:
         self.store_class = store_class
         self.switch_at = switch_at
@@ -43,23 +64,36 @@ class PreviousEngine:
         """Whether instances that know only the previous engine may still be running."""
         return time.time() < self.switch_at.timestamp()
 
-    def load(self, key: str) -> Fields | None:
-        return self._run(lambda: self._load(key))
+    def keys(self) -> Iterator[str]:
+        if issubclass(self.store_class, db.SessionStore):
+            return filter(_keys.is_from_django, self._database_keys())
+        if issubclass(self.store_class, file.SessionStore):
+            store = self.store_class()
+            names = self._run(lambda: os.listdir(store.storage_path))
+            return filter(_keys.is_from_django, (name.removeprefix(store.file_prefix) for name in names))
+        raise ImproperlyConfigured("SOJOURN: PREVIOUS_ENGINE cannot list its sessions, so pass their keys")
 
-    def create(self, fields: Fields) -> str:
+    def load(self, key: str) -> PreviousRecord | None:
+        fields = self._run(lambda: self._load(key))
+        if fields is None:
+            return None
+        proof = fields.pop(_PROOF_FIELD, None)
+        return PreviousRecord(key, fields, proof if isinstance(proof, str) else None)
+
+    def create(self, fields: Fields, proof: str | None) -> PreviousRecord:
         def create() -> str:
-            store = self._store(None, fields)
+            store = self._store(None, fields, proof)
             store.create()
             return str(store.session_key)
 
-        return self._run(create)
+        return PreviousRecord(self._run(create), fields, proof)
 
-    def save(self, key: str, fields: Fields) -> bool:
+    def save(self, session: PreviousRecord) -> bool:
         """Returns false if the session no longer exists."""
 
         def save() -> bool:
             try:
-                self._store(key, fields).save()
+                self._store(session.key, session.fields, session.proof).save()
             except UpdateError:
                 return False
             return True
@@ -74,9 +108,22 @@ class PreviousEngine:
             return False
         return True
 
-    def _store(self, key: str | None, fields: Fields) -> Any:
+    def _database_keys(self) -> Iterator[str]:
+        model = self.store_class.get_model_class()
+        # A read replica could lack sessions.
+        keys = model.objects.using(router.db_for_write(model)).order_by("pk").values_list("pk", flat=True)
+
+        def page_after(last: str) -> list[str]:
+            return self._run(lambda: list(keys.filter(pk__gt=last)[:_PAGE_SIZE]))
+
+        page = page_after("")
+        while page:
+            yield from page
+            page = page_after(page[-1])
+
+    def _store(self, key: str | None, fields: Fields, proof: str | None) -> Any:
         store = self.store_class(key)
-        store._session_cache = fields
+        store._session_cache = fields if proof is None else {**fields, _PROOF_FIELD: proof}
         return store
 
     def _load(self, key: str) -> Fields | None:

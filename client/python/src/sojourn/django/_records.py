@@ -18,6 +18,7 @@ from ..models import Login, RawValue
 from . import _fields, _keys, _password_hash, _requests
 from ._browser import Browser
 from ._fields import EXPIRY_FIELD, RESERVED_PREFIX, Attributes, Fields
+from ._previous import PreviousRecord
 from ._settings import get_options
 
 _COOKIE_RENEWED_AT = f"{RESERVED_PREFIX}cookie_renewed_at"
@@ -75,11 +76,15 @@ class Records:
         response = self._create(fields, login or _fields.user(fields), short_id=get_options().short_keys)
         return self._decode(response["sessionId"], response)[0]
 
-    def adopt(self, key: str, fields: Fields, switched_at: datetime) -> tuple[Record, Fields]:
-        """Returns the current session, which differs from `fields` if a parallel request came first."""
-        user = _fields.user(fields)
-        login = Login(user, authenticated_at=_UNKNOWN_LOGIN_TIME) if user else None
-        return self._decode(key, self._create(fields, login, adopted_id=_keys.session_id(key), switched_at=switched_at))
+    def adopt(self, session: PreviousRecord, switched_at: datetime) -> tuple[Record, Fields]:
+        """Returns the current session, which differs from `session` if a parallel request came first."""
+        login = Login(session.user, authenticated_at=_UNKNOWN_LOGIN_TIME) if session.user else None
+        options = {
+            "adopted_id": _keys.session_id(session.key),
+            "switched_at": switched_at,
+            "login_proof": session.proof,
+        }
+        return self._decode(session.key, self._create(session.fields, login, **options))
 
     def update(self, record: Record, fields: Fields) -> None:
         """Writes only the fields that differ from the record."""

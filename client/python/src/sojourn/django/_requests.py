@@ -34,14 +34,15 @@ def update(session_id: str, token: str, message: Message) -> Message:
 
 
 def issue_id(call: Call[Any]) -> Message:
-    """Sends a `Create` or a `Rotate`. Settles for a long ID if the node is too old to generate short ones."""
+    """Sends a `Create` or a `Rotate`. Omits the short ID or the login proof if the node is too old for it."""
     raw: Call[Message] = replace(call, convert=dict)
     try:
         return get_client()._run(raw)
     except InvalidRequestError as error:
-        if "unknown field `shortId`" not in str(error):
+        unknown = {name: None for name in ("shortId", "loginProof") if f"unknown field `{name}`" in str(error)}
+        if not unknown:
             raise
-    return get_client()._run(replace(raw, message={**raw.message, "shortId": None}))
+    return get_client()._run(replace(raw, message={**raw.message, **unknown}))
 
 
 def _send(method: str, session_id: str, fields: Message, options: CallOptions, effect: Effect) -> Message:

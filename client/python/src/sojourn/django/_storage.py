@@ -10,15 +10,19 @@ from django.core.exceptions import ImproperlyConfigured
 
 from .. import _decode as decode
 from ..errors import NotYetError, SessionGoneError, SessionNotFoundError
-from . import _endings, _fields, _keys
+from . import _admission, _endings, _fields, _keys
 from ._browser import Browser
 from ._fields import Fields
-from ._previous import PreviousEngineError
+from ._previous import PreviousEngineError, PreviousRecord
 from ._records import Record, Records
 from ._settings import get_options
-from ._switch import PreviousRecord, Switch
+from ._switch import Switch
 
 Stored: TypeAlias = Record | PreviousRecord
+
+
+def _keeps_login(stored: Stored, fields: Fields) -> bool:
+    return stored.user is not None and stored.user == _fields.user(fields)
 
 
 class Storage:
@@ -38,36 +42,32 @@ class Storage:
         if previous and previous.is_in_use:
             # A failing engine must not block a login.
             with contextlib.suppress(PreviousEngineError):
-                return PreviousRecord(previous.create(fields), fields)
+                return previous.create(fields, _admission.issue_proof(_fields.user(fields)))
         return self._records.create(fields)
 
     def save(self, stored: Stored, fields: Fields) -> Stored:
+        if _fields.user(fields) != stored.user:
+            return self._replace(self.locate(stored, fields), fields)
         if isinstance(stored, PreviousRecord):
             stored = self._switch(stored).save(stored, fields)
         if isinstance(stored, Record):
-            if _fields.user(fields) != stored.user:
-                return self._replace(stored, fields)
             self._records.update(stored, fields)
         return stored
 
     def change_key(self, stored: Stored, fields: Fields) -> Stored:
         """If it returns `stored` itself, it has renewed the key, and the caller must still save the fields."""
-        if isinstance(stored, PreviousRecord):
-            successor = self.create(fields)
-            self.end(stored.key, stored, _endings.REPLACED)
-            return successor
-        if stored.user is None or stored.user != _fields.user(fields):
+        if isinstance(stored, PreviousRecord) or not _keeps_login(stored, fields):
             return self._replace(stored, fields)
         # Reject invalid fields while the browser's key still works.
         _fields.encode(fields, self._records.serializer)
         self._records.renew(stored)
         return stored
 
-    def locate(self, stored: Stored) -> Stored:
-        """Returns the session in the store that has it now."""
+    def locate(self, stored: Stored, fields: Fields) -> Stored:
+        """Returns the session in the store that must change its key."""
         if isinstance(stored, PreviousRecord):
             try:
-                return self._switch(stored).locate(stored)
+                return self._switch(stored).locate(stored, is_renewal=_keeps_login(stored, fields))
             except (SessionGoneError, NotYetError):
                 # An anonymous session may be replaced twice, as when a login form is submitted twice.
                 if stored.user is not None:
@@ -88,9 +88,20 @@ class Storage:
             raise ImproperlyConfigured("SOJOURN: PREVIOUS_ENGINE must generate keys of 32 characters from a-z and 0-9")
         return switch
 
-    def _replace(self, old: Record, fields: Fields) -> Record:
+    def _replace(self, old: Stored, fields: Fields) -> Stored:
         """Moves the fields to a new session. Unlike with a rotation, concurrent writes to the old one stay behind."""
+        if isinstance(old, PreviousRecord):
+            return self._replace_previous(old, fields)
         login = decode.login(old.auth) if old.auth and old.user == _fields.user(fields) else None
         successor = self._records.create(fields, login)
         _endings.retire(old, successor)
+        return successor
+
+    def _replace_previous(self, old: PreviousRecord, fields: Fields) -> Stored:
+        successor = self.create(fields)
+        try:
+            self._switch(old).retire(old)
+        except SessionGoneError:
+            self.end(successor.key, successor, _endings.LOGOUT)
+            raise
         return successor

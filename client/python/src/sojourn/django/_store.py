@@ -19,10 +19,10 @@ from . import _endings, _fields
 from ._browser import Browser
 from ._endings import LOGOUT, REPLACED
 from ._fields import Fields
+from ._previous import PreviousRecord
 from ._records import Record
 from ._settings import get_options
 from ._storage import Storage, Stored
-from ._switch import PreviousRecord
 
 _INTERRUPTED = "The request's session ended before the request completed, for example through a concurrent logout."
 _logger = logging.getLogger("sojourn.django")
@@ -92,7 +92,7 @@ class SessionStore(SessionBase):
         self._has_credentials = user is not None
         is_new_user = key == USER_FIELD and user != (self._stored.user if self._stored else None)
         # Replace the session now, so that receivers of `user_logged_in` see its final key.
-        if self._has_lost_key or (is_new_user and not isinstance(self._stored, PreviousRecord)):
+        if self._has_lost_key or is_new_user:
             self.cycle_key()
 
     async def aset(self, key: str, value: Any) -> None:
@@ -230,7 +230,7 @@ class SessionStore(SessionBase):
         else:
             old_key = self._stored.key
             try:
-                old = self._storage.locate(self._stored)
+                old = self._storage.locate(self._stored, fields)
                 self._remember(self._storage.change_key(old, fields))
                 self._ended_keys.add(old_key)
                 if self._stored is old:

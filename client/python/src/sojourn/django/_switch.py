@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import enum
 import functools
 import logging
+from collections.abc import Iterator
 from dataclasses import replace
 from datetime import datetime, timezone
 
@@ -15,12 +17,14 @@ from ..errors import (
     NotYetError,
     SessionGoneError,
     SessionNotFoundError,
+    SessionRevokedError,
+    SessionRotatedError,
 )
-from . import _endings, _fields, _keys
+from . import _admission, _endings, _fields, _keys
 from ._fields import Fields
-from ._previous import PreviousEngine, PreviousEngineError
+from ._previous import PreviousEngine, PreviousEngineError, PreviousRecord
 from ._records import Record, Records
-from ._settings import get_options
+from ._settings import get_client, get_options
 
 _logger = logging.getLogger("sojourn.django")
 
@@ -29,13 +33,11 @@ class AdoptionError(NotYetError):
     """Sojourn rejects the session, which stays in the previous engine until an operator removes the cause."""
 
 
-class PreviousRecord:
-    """A session in the previous engine, as this request last read or wrote it."""
+class _Absence(enum.Enum):
+    """Where Sojourn lacks a session."""
 
-    def __init__(self, key: str, fields: Fields) -> None:
-        self.key = key
-        self.fields = copy.deepcopy(fields)
-        self.user = _fields.user(fields)
+    EVERYWHERE = enum.auto()
+    IN_REACHABLE_REGIONS = enum.auto()
 
 
 class Switch:
@@ -49,70 +51,116 @@ class Switch:
         previous = get_options().previous
         return cls(previous, records) if previous and _keys.is_from_django(key) else None
 
-    def find(self, key: str, *, must_adopt: bool = False) -> tuple[Record | PreviousRecord, Fields]:
-        if adopted := self._read_adopted(key):
-            return adopted
-        fields = self._previous.load(key)
-        if fields is None or _fields.have_expired(fields):
-            # A parallel request may have just moved the session.
-            return self._records.read(key)
-        if self._previous.is_in_use and not must_adopt:
-            return PreviousRecord(key, fields), fields
-        adopted = self._adopt(key, fields)
-        with contextlib.suppress(PreviousEngineError):
-            # An instance whose clock is behind may have saved since the first read, and seen no adoption yet.
-            latest = self._previous.load(key)
-            if latest is not None and latest != fields:
-                adopted = self._apply_late_save(PreviousRecord(key, fields), latest)
-            self._previous.delete(key)
-        return adopted
+    def find(
+        self, key: str, *, must_adopt: bool = False, is_renewal: bool = False
+    ) -> tuple[Record | PreviousRecord, Fields]:
+        with self._deleting_if_ended(key):
+            adopted = self._read_adopted(key)
+            if not isinstance(adopted, _Absence):
+                return adopted
+            # A new key in the previous engine would escape the logouts in an unreachable region. A rotation cannot.
+            must_adopt |= is_renewal and adopted is _Absence.IN_REACHABLE_REGIONS
+            loaded = self._previous.load(key)
+            if loaded is None or _fields.have_expired(loaded.fields):
+                # A parallel request may have just moved the session.
+                return self._records.read(key)
+            if must_adopt or not self._previous.is_in_use:
+                return self._move(loaded)
+            _admission.check(loaded, self._records.serializer)
+            return loaded, copy.deepcopy(loaded.fields)
 
-    def locate(self, loaded: PreviousRecord) -> Record | PreviousRecord:
-        """Follows a session that may have moved, or become due to move, since the request loaded it."""
-        current, _ = self.find(loaded.key)
+    def locate(self, loaded: PreviousRecord, *, is_renewal: bool = False) -> Record | PreviousRecord:
+        """Follows a session that may have ended, moved or become due to move since the request loaded it."""
+        current, _ = self.find(loaded.key, is_renewal=is_renewal)
         return self._rebase(loaded, current) if isinstance(current, Record) else loaded
 
     def save(self, loaded: PreviousRecord, fields: Fields) -> Record | PreviousRecord:
         """Saves in the previous engine. If it returns a `Record`, the caller must save the fields there."""
-        if self._previous.is_in_use and self._previous.save(loaded.key, fields):
+        # A newer proof would carry the login past the logouts since the load.
+        saved = PreviousRecord(loaded.key, fields, loaded.proof)
+        if self._previous.is_in_use and self._previous.save(saved):
             # These checks follow the write, because an adoption may have read the session just before it.
-            if adopted := self._read_adopted(loaded.key):
-                return self._rebase(loaded, adopted[0], fields)
+            with self._deleting_if_ended(loaded.key):
+                adopted = self._read_adopted(loaded.key)
+                if not isinstance(adopted, _Absence):
+                    return self._rebase(loaded, adopted[0])
+                _admission.check(saved, self._records.serializer)
             if self._previous.is_in_use:
-                return PreviousRecord(loaded.key, fields)
-        current, _ = self.find(loaded.key)
+                return saved
+        current = self.locate(loaded)
         if isinstance(current, PreviousRecord):
             raise PreviousEngineError("the previous session engine rejected a save")
-        return self._rebase(loaded, current, fields)
+        return current
 
-    def end(self, key: str, loaded: Record | None, reason: str) -> None:
-        """Leaves a tombstone, so that neither a stale save nor a concurrent adoption brings the session back."""
+    def retire(self, old: PreviousRecord) -> None:
+        """Ends a session whose successor exists. Raises `SessionGoneError` if a logout came first."""
+        if old.user is not None:
+            # This check follows the successor's login proof, so a logout cannot slip between the two.
+            self.find(old.key)
+        if self.end(old.key, None, _endings.REPLACED) != _endings.REPLACED:
+            raise SessionRevokedError("the session was revoked", reason="SESSION_REVOKED")
+
+    def end(self, key: str, loaded: Record | None, reason: str) -> str:
+        """Returns the reason of the session's earliest revocation.
+
+        Leaves a tombstone, so that neither a stale save nor a concurrent adoption brings the session back.
+        """
         is_deleted = self._previous.delete(key)
+        session_id = _keys.session_id(key)
         try:
-            if loaded is None:
-                with contextlib.suppress(SessionGoneError):
-                    self._adopt(key, {})
+            return get_client().revoke(session_id, reason=reason).reason
+        except SessionRotatedError:
+            _endings.end_renewed(session_id, loaded, reason)
+        except SessionGoneError as error:
+            if not _endings.has_record(error):
+                self._end_at_old_node(key, reason, is_deleted)
+        return reason
+
+    def _end_at_old_node(self, key: str, reason: str, is_deleted: bool) -> None:
+        """Such a node writes a tombstone only for a session that it has."""
+        try:
+            self._adopt(PreviousRecord(key, {}, None))
         except AdoptionError:
             if not is_deleted:
                 raise
-        except NotYetError:
-            # The session was adopted, and looks idle in this region.
+        except (SessionGoneError, NotYetError):
+            # The session has ended, or looks idle in this region.
             pass
         finally:
-            _endings.end(_keys.session_id(key), loaded, reason)
+            _endings.end(_keys.session_id(key), None, reason)
 
-    def _read_adopted(self, key: str) -> tuple[Record, Fields] | None:
+    @contextlib.contextmanager
+    def _deleting_if_ended(self, key: str) -> Iterator[None]:
+        """A rollback would otherwise revive a session that the site has rejected."""
+        try:
+            yield
+        except SessionGoneError as error:
+            if _endings.has_record(error):
+                self._previous.delete(key)
+            raise
+
+    def _read_adopted(self, key: str) -> tuple[Record, Fields] | _Absence:
         try:
             return self._records.read(key)
         except (SessionNotFoundError, NotYetError) as error:
             # The session was adopted, and has expired since.
-            if "id_taken_until_ms" in error.metadata:
+            if _endings.has_record(error):
                 raise
-        return None
+            return _Absence.IN_REACHABLE_REGIONS if "unasked_regions" in error.metadata else _Absence.EVERYWHERE
 
-    def _adopt(self, key: str, fields: Fields) -> tuple[Record, Fields]:
+    def _move(self, loaded: PreviousRecord) -> tuple[Record, Fields]:
+        adopted = self._adopt(loaded)
+        with contextlib.suppress(PreviousEngineError):
+            # An instance whose clock is behind may have saved since the first read, and seen no adoption yet.
+            latest = self._previous.load(loaded.key)
+            if latest is not None and latest.fields != loaded.fields:
+                adopted = self._apply_late_save(loaded, latest.fields)
+            self._previous.delete(loaded.key)
+        return adopted
+
+    def _adopt(self, session: PreviousRecord) -> tuple[Record, Fields]:
         try:
-            return self._records.adopt(key, fields, min(self._previous.switch_at, datetime.now(timezone.utc)))
+            return self._records.adopt(session, min(self._previous.switch_at, datetime.now(timezone.utc)))
         except SessionGoneError as error:
             if "adoption_ended_at_ms" in error.metadata:
                 _warn_once_that_adoption_ended()
@@ -122,9 +170,9 @@ class Switch:
             _logger.error(message)
             raise AdoptionError(message) from error
 
-    def _rebase(self, loaded: PreviousRecord, current: Record, saved: Fields | None = None) -> Record:
+    def _rebase(self, loaded: PreviousRecord, current: Record) -> Record:
         """Returns a record whose next update writes only what this request has changed."""
-        if current.user != loaded.user and (saved is None or current.user != _fields.user(saved)):
+        if current.user != loaded.user:
             raise SessionGoneError("the session now belongs to another user")
         return replace(current, attributes=_fields.encode(loaded.fields, self._records.serializer))
 
@@ -132,7 +180,7 @@ class Switch:
         record, fields = self._records.read(adopted.key)
         if _fields.user(latest) != record.user:
             _endings.end(record.id, record, _endings.REPLACED)
-            raise SessionGoneError("the session now belongs to another user")
+            raise SessionRevokedError("the session now belongs to another user", reason="SESSION_REVOKED")
         absent = object()
         for name in adopted.fields.keys() | latest.keys():
             # A field that has changed in Sojourn since the adoption is newer.

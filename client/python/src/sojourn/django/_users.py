@@ -11,7 +11,7 @@ from django.contrib.sessions.exceptions import SessionInterrupted
 
 from ..errors import InvalidRequestError, SessionGoneError, SojournError, UnavailableError
 from ..models import ErasureReceipt, Receipt, SessionSummary, Wait
-from . import _keys
+from . import _admission, _keys
 from ._browser import Browser
 from ._records import Records
 from ._settings import get_client, get_options
@@ -45,8 +45,9 @@ def end_all_sessions(user: Model, *, keep: SessionBase | None = None, wait: Wait
     kept_id = None
     if keep is not None and keep.session_key is not None:
         kept_id = _keys.session_id(keep.session_key)
-        if switch := Switch.for_key(keep.session_key, Records(keep, Browser())):
-            # The logout covers every session that is adopted after it.
+        switch = Switch.for_key(keep.session_key, Records(keep, Browser()))
+        if switch and not _admission.is_supported():
+            # An old node can keep only a session that it has.
             with contextlib.suppress(SessionGoneError):
                 switch.find(keep.session_key, must_adopt=True)
     return get_client().end_all_sessions(principal, keep=kept_id, wait=wait)
