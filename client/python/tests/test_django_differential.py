@@ -1,7 +1,7 @@
 """Runs seeded view programs with this engine and with Django's database engine, and compares all that they observe.
 
 The only accepted differences are those under "Differences from the database engine" in the Django guide.
-DIFFERENTIAL_SEEDS sets the number of browsers.
+DIFFERENTIAL_SEEDS sets the number of seeds, and DIFFERENTIAL_FIRST_SEED the first.
 """
 
 import copy
@@ -12,6 +12,7 @@ from collections import Counter
 from datetime import datetime, timezone
 
 import pytest
+from copied_cookies import Pair, random_step, replicate_global_logouts
 from django.conf import settings
 from django.contrib import auth
 from django.contrib.sessions.backends.base import UpdateError
@@ -20,12 +21,14 @@ from django.contrib.sessions.middleware import SessionMiddleware
 from django.http import HttpRequest, HttpResponse
 from django.test import override_settings
 from django_site import User
+from support import DEADLINE_S, partition
 
 import sojourn
 from sojourn import django as engine
 
 USER = "_auth_user_id"
 SEEDS = int(os.environ.get("DIFFERENTIAL_SEEDS", "24"))
+FIRST_SEED = int(os.environ.get("DIFFERENTIAL_FIRST_SEED", "0"))
 REQUESTS = 8
 NAMES = ["a", "b", "", "n" * 200]
 VALUES = [1, True, 1.0, None, "é", [], {"x": [1]}, float("nan"), [float("inf")], "x" * 80_000]
@@ -167,7 +170,7 @@ def test_view_programs_match_the_database_engine(database, namespace, setting):
         SOJOURN={**settings.SOJOURN, "NAMESPACE": namespace}, **({setting: True} if setting else {})
     ):
         ours = Site(engine.SessionMiddleware(print))
-        for seed in range(SEEDS // 4 if setting else SEEDS):
+        for seed in range(FIRST_SEED, FIRST_SEED + (SEEDS // 4 if setting else SEEDS)):
             rng = random.Random(f"{setting} {seed}")
             programs = []
             for _ in range(REQUESTS):
@@ -186,3 +189,43 @@ def test_view_programs_match_the_database_engine(database, namespace, setting):
                     programs.clear()
     print(dict(results))
     assert results["identical"] > 0.8 * results.total()
+
+
+class CopiedCookieRun:
+    """Plays one seed with both engines. The database is never partitioned, so it also tests the oracle."""
+
+    def __init__(self, seed):
+        self.seed = seed
+        self.rng = random.Random(seed)
+        self.history = []
+        with override_settings(SESSION_ENGINE="django.contrib.sessions.backends.db"):
+            self.control = Pair(SessionMiddleware(print))
+        self.ours = Pair(engine.SessionMiddleware(print))
+
+    def play(self, phase, count, *last_steps):
+        is_connected = phase != "partitioned"
+        self.history.append(phase)
+        try:
+            self.ours.check(is_connected=is_connected)
+            for step in [*(random_step(self.rng) for _ in range(count)), *last_steps]:
+                self.history.append(step)
+                self.control.play(*step, is_connected=True)
+                self.ours.play(*step, is_connected=is_connected)
+                expected = self.control.check(is_connected=True)
+                actual = self.ours.check(is_connected=is_connected)
+                assert actual == expected or phase != "connected"
+        except AssertionError as error:
+            raise AssertionError(f"seed {self.seed}: {self.history}") from error
+
+
+def test_a_copied_cookie_never_shows_another_user_or_outlives_a_logout(database, namespace):
+    with override_settings(SOJOURN={**settings.SOJOURN, "NAMESPACE": namespace, "CAUSAL_WAIT": DEADLINE_S}):
+        runs = [CopiedCookieRun(FIRST_SEED + number) for number in range(SEEDS // 4)]
+        for run in runs:
+            run.play("connected", 2, (0, "eu", "login", 0), (1, "us", "copy", 0))
+        with partition(), override_settings(SOJOURN={**settings.SOJOURN, "CAUSAL_WAIT": 0.05}):
+            for run in runs:
+                run.play("partitioned", 4)
+        replicate_global_logouts()
+        for run in runs:
+            run.play("healed", 2)
