@@ -5,17 +5,26 @@ import type { Call } from "./rpc.js";
 
 export const SESSIONS = "/sojourn.session.v1.SessionService";
 export const DIRECTORY = "/sojourn.directory.v1.DirectoryService";
+export const ADOPTIONS = "/sojourn.directory.v1.AdoptionService";
 export const ERASURES = "/sojourn.directory.v1.ErasureService";
 export const TOKENS = "/sojourn.token.v1.TokenService";
 
 export function createCall(given: options.CreateOptions): Call {
   const { changes, rest } = encode.changes(given);
-  const { id, idleTimeoutMs, absoluteTimeoutMs, clampTimeouts, switchedAtMs, ...write } = rest;
+  const { id, idleTimeoutMs, absoluteTimeoutMs, clampTimeouts, switchedAtMs, loginProof, ...write } = rest;
   // A repeat with a generated ID only leaves an unused session, but a repeated login would count toward the user's
   // session limit, and could evict a session that is in use.
   const isRepeatable = id === undefined ? !given.login : switchedAtMs !== undefined;
   const effect = isRepeatable ? "idempotent" : "non-idempotent";
-  const fields = { adoptedSessionId: id, idleTimeoutMs, absoluteTimeoutMs, clampTimeouts, switchedAtMs, changes };
+  const fields = {
+    adoptedSessionId: id,
+    idleTimeoutMs,
+    absoluteTimeoutMs,
+    clampTimeouts,
+    switchedAtMs,
+    loginProof,
+    changes,
+  };
   return sessionWrite("Create", effect, fields, write);
 }
 

@@ -1,4 +1,5 @@
 import {
+  ADOPTIONS,
   createCall,
   DIRECTORY,
   ERASURES,
@@ -25,13 +26,10 @@ import type * as wire from "./wire.js";
 /** A client for the session, directory and token services. Create one per process, and share it. */
 export class Sojourn {
   readonly #rpc: Rpc;
-  readonly #apiKey: string;
 
   /** Validates the options. Connections are opened on demand. */
   constructor(given: ClientOptions = {}) {
-    const config = resolveConfig(given);
-    this.#rpc = new Rpc(config);
-    this.#apiKey = config.apiKey;
+    this.#rpc = new Rpc(resolveConfig(given));
   }
 
   /** Creates a session. Keep its `id`, which cannot be retrieved later. */
@@ -46,7 +44,7 @@ export class Sojourn {
     // This validates the options before the previous session is changed.
     const call = createCall({ ...rest, login: details });
     if (replaces === undefined) return this.#create(call);
-    return (await renewOrEnd(this, this.#apiKey, details, { ...rest, replaces })) ?? this.#create(call);
+    return (await renewOrEnd(this, details, { ...rest, replaces })) ?? this.#create(call);
   }
 
   /** Reads a session, or fails with `SessionEndedError`. It extends the idle timeout only with `touch`. */
@@ -160,8 +158,8 @@ export class Sojourn {
     given: options.EndAllSessionsOptions = {},
   ): Promise<results.EndAllSessionsResult> {
     const { keep, ...rest } = given;
-    const call = logoutWrite(`${DIRECTORY}/EndAllSessions`, "non-idempotent", { principal, keepSessionId: keep }, rest);
-    if (keep) await prepareToKeep(this, keep);
+    const fields = { principal, keepSessionId: keep, ...(keep && (await prepareToKeep(this, keep, principal))) };
+    const call = logoutWrite(`${DIRECTORY}/EndAllSessions`, "non-idempotent", fields, rest);
     const response = await this.#rpc.inNamespace<wire.EndAllSessionsResponse>(call);
     return { ...decode.receipt(response), sessionsEnded: response.sessionsEnded };
   }
@@ -196,6 +194,23 @@ export class Sojourn {
   async erasureReceipt(token: string, given: options.RequestOptions = {}): Promise<results.ErasureReceipt> {
     const call = plainRead(`${ERASURES}/GetErasureReceipt`, { token }, given);
     return decode.erasureReceipt(await this.#rpc.inNamespace(call));
+  }
+
+  /** Returns proof that a login in a previous store follows the logouts known now. `principal` is "" for a visitor. */
+  async issueLoginProof(principal: string, given: options.RequestOptions = {}): Promise<string> {
+    const call = plainRead(`${ADOPTIONS}/IssueLoginProof`, { principal }, given);
+    return (await this.#rpc.inNamespace<{ loginProof: string }>(call)).loginProof;
+  }
+
+  /**
+   * Fails with `SessionEndedError` if a session of a previous store has ended. Call it if `get` does not find the ID.
+   * Returns the proof for a new ID that continues the same login.
+   */
+  async checkPreviousSession(id: string, given: options.CheckPreviousSessionOptions = {}): Promise<string> {
+    const { set, login, loginProof, ...rest } = given;
+    const message = { sessionId: id, changes: encode.changes({ set, login }).changes, loginProof };
+    const call = plainRead(`${ADOPTIONS}/CheckPreviousSession`, message, rest);
+    return (await this.#rpc.inNamespace<{ renewalProof: string }>(call)).renewalProof;
   }
 
   /** Returns the namespace's policy. */

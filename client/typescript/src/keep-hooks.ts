@@ -1,7 +1,8 @@
-// A global logout can keep only a session that Sojourn has, so stores get a chance to adopt it first.
+// A global logout rejects an unknown ID to keep, unless a store finds it among the sessions that it has yet to adopt.
 import type { Sojourn } from "./client.js";
 
-type Hook = (id: string) => Promise<void>;
+/** Returns whether the previous store has this user's session. */
+type Hook = (id: string, principal: string) => Promise<boolean>;
 
 const hooks = new WeakMap<Sojourn, Hook[]>();
 
@@ -9,6 +10,8 @@ export function beforeKeeping(client: Sojourn, hook: Hook): void {
   hooks.set(client, [...(hooks.get(client) ?? []), hook]);
 }
 
-export async function prepareToKeep(client: Sojourn, id: string): Promise<void> {
-  for (const hook of hooks.get(client) ?? []) await hook(id);
+/** Returns the request's additional fields. Older nodes reject the flag even if it is false. */
+export async function prepareToKeep(client: Sojourn, id: string, principal: string): Promise<object> {
+  for (const hook of hooks.get(client) ?? []) if (await hook(id, principal)) return { keepMayBeInPreviousStore: true };
+  return {};
 }

@@ -71,9 +71,16 @@ export interface CreateOptions extends Omit<Changes, "remove" | "removeFromSets"
    * it is returned unchanged. If it has ended, or a logout covers it, the request fails with `SessionEndedError`.
    */
   switchedAtMs?: number;
+  /** With `switchedAtMs`: the result of `issueLoginProof` at the login. Without it, every logout covers the session. */
+  loginProof?: string;
 }
 
-export interface LoginOptions extends Omit<CreateOptions, "login" | "switchedAtMs"> {
+/** The session as it would be adopted. Of its attributes, only `oidc_sid`, `oidc_sub` and `oidc_iss` matter. */
+export interface CheckPreviousSessionOptions
+  extends Pick<CreateOptions, "set" | "login" | "loginProof">,
+    RequestOptions {}
+
+export interface LoginOptions extends Omit<CreateOptions, "login" | "switchedAtMs" | "loginProof"> {
   /**
    * The ID of the previous session. A live session of the same user is renewed: it gets a new ID and the given content,
    * keeps its absolute deadline, and ends with any concurrent logout. Any other session is revoked first.

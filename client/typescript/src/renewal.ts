@@ -1,6 +1,6 @@
 // A renewal gives a logged-in session a new ID by rotation. The session keeps its record, so every logout of the old
-// ID also ends the new one, and the user's session limit counts it once.
-import { type CipherKey, createHmac } from "node:crypto";
+// ID also ends the new one, and the user's session limit counts it once. Each rotation has a random idempotency key,
+// so nobody who has the old ID can repeat it to get the new one.
 import type { Sojourn } from "./client.js";
 import { SessionEndedError, SessionRotatedError } from "./errors.js";
 import type { Changes, RevokeOptions } from "./options.js";
@@ -9,16 +9,8 @@ import type { Session } from "./results.js";
 
 /** How long after a renewal a request with the old ID is assumed to have been concurrent with it. */
 const OVERLAP_MS = 5_000;
-
-/**
- * Returns the idempotency key of a renewal. Nodes derive the new ID from it, so both requests of a double click get
- * the same ID. The secret keeps the old ID from revealing the new one.
- */
-export function renewalKey(secret: CipherKey, ...identity: unknown[]): Uint8Array {
-  return createHmac("sha256", secret)
-    .update(`sojourn renewal ${JSON.stringify(identity)}`)
-    .digest();
-}
+/** A session in a previous store cannot be rotated, so a renewal revokes its ID with this reason. */
+export const RENEWED_REASON = "renewed";
 
 /** Nodes that report no user generation merge conflicting logins, so every login there needs its own session. */
 export function supportsRenewal(session: Session): boolean {
@@ -26,8 +18,28 @@ export function supportsRenewal(session: Session): boolean {
 }
 
 export function wasJustRenewed(error: unknown): boolean {
-  if (!(error instanceof SessionRotatedError)) return false;
-  return Number(error.metadata.answered_at_ms) - Number(error.metadata.rotated_at_ms) < OVERLAP_MS;
+  if (!(error instanceof SessionEndedError)) return false;
+  const { metadata } = error;
+  const renewedAtMs = metadata.revoke_reason === RENEWED_REASON ? metadata.revoked_at_ms : metadata.rotated_at_ms;
+  return Number(metadata.answered_at_ms) - Number(renewedAtMs) < OVERLAP_MS;
+}
+
+/** Returns the `ref` that `listSessions` reports for the session. */
+export function listRef(session: Session): string {
+  return Buffer.from(session.feedKey, "hex").toString("base64url");
+}
+
+/** The suffix of the device name by which the user's session list reveals a session's siblings (store/sibling.ts). */
+export function siblingTag(original: Session): string {
+  return ` #${original.feedKey.slice(-8)}`;
+}
+
+export async function endSiblings(client: Sojourn, original: Session, options: RevokeOptions): Promise<void> {
+  const principal = original.login?.principal;
+  if (!principal) return;
+  for (const { ref, device } of await client.listSessions(principal, { namespace: options.namespace })) {
+    if (device.endsWith(siblingTag(original))) await client.endSession(principal, ref, options).catch(ignoreEnded);
+  }
 }
 
 /** Returns the changes that leave `session` with only `content`. Counters cannot be removed, so they become 0. */
@@ -68,11 +80,8 @@ export async function endUnderAnyId(
   }
   try {
     if (loaded?.login?.principal) {
-      await client.endSession(
-        loaded.login.principal,
-        Buffer.from(loaded.feedKey, "hex").toString("base64url"),
-        options,
-      );
+      await client.endSession(loaded.login.principal, listRef(loaded), options).catch(ignoreEnded);
+      await endSiblings(client, loaded, options);
       return undefined;
     }
     const { reason: _, ...write } = options;

@@ -108,3 +108,17 @@ test("removing the user ends a login that is stranded in the lost region", async
   });
   assert.deepEqual(await browser.read(us), {});
 });
+
+test("copies of a cookie get separate interim sessions, and gain no login from them", async (t) => {
+  const { us } = await startSite(t);
+  const survivor = await startSurvivor(t);
+  await partitioned(async () => {
+    const browser = await browserWith(us, { user: "ada" });
+    browser.cookies.delete("connect.sid-causal");
+    const early = browser.clone();
+    await Promise.all([browser.write(survivor, { csrf: 1 }), early.write(survivor, { csrf: 2 })]);
+    const late = browser.clone();
+    await browser.visit(survivor, regenerateAndLogIn);
+    assert.deepEqual([await early.read(survivor), await late.read(survivor)], [{ csrf: 2 }, {}]);
+  });
+});

@@ -4,49 +4,37 @@ import { test } from "node:test";
 import { SessionNotFoundError, UsageError } from "sojourn-client";
 import { sojournSession } from "sojourn-client/express";
 import { urls } from "./cluster.mjs";
-import { plainSession, redisStore } from "./redis.mjs";
+import { redisStore } from "./redis.mjs";
+import { startRollout } from "./rollout.mjs";
 import { Browser, browserWith, call, callStore, SECRET, startApp } from "./site.mjs";
 import { connect, eu, fails, partitioned, uniqueName } from "./support.mjs";
 
-const HOUR_MS = 3_600_000;
-const cookie = { maxAge: HOUR_MS };
 const destroy = (request) => call(request, "destroy");
 
-/** Starts an instance with the old code, and two whose clocks are before and after the switch. */
-async function startRollout(t, timeoutMs = 30_000) {
-  const store = await redisStore(t);
-  const client = connect(urls.eu);
-  const start = (offsetMs, own) => {
-    const previous = { store, switchAt: new Date(Date.now() + offsetMs), timeoutMs };
-    return startApp(t, sojournSession({ client: own, secret: SECRET, cookie, previous }));
-  };
-  const old = await startApp(t, plainSession(store, { cookie }));
-  return { store, client, old, before: await start(HOUR_MS, client), after: await start(0, connect(urls.eu)) };
-}
-
 test("before the switch, old and new instances share the previous store", async (t) => {
-  const { store, old, before } = await startRollout(t);
+  const { store, client, old, before } = await startRollout(t);
   const browser = await browserWith(before, { user: "ada" });
   await browser.write(old, { a: 1 });
   await browser.write(before, { b: 2 });
-  assert.deepEqual(await browser.read(old), { user: "ada", a: 1, b: 2 });
+  const { __sojournLoginProof: _, ...fields } = await browser.read(old);
+  assert.deepEqual(fields, { user: "ada", a: 1, b: 2 });
   const key = `sess:${browser.sessionId}`;
   await store.client.expire(key, 600);
   await browser.read(before);
   assert.ok((await store.client.ttl(key)) > 600);
-  await fails(eu.get(browser.sessionId), SessionNotFoundError);
+  await fails(client.get(browser.sessionId), SessionNotFoundError);
   await browser.visit(before, destroy);
   assert.deepEqual(await browser.read(old), {});
 });
 
 test("parallel requests adopt a session once, also with the other region down", async (t) => {
-  const { store, old, before, after } = await startRollout(t);
+  const { store, client, old, before, after } = await startRollout(t);
   const user = uniqueName();
   const browser = await browserWith(old, { user });
   const id = browser.sessionId;
   await partitioned(() => Promise.all([..."abcdef"].map((name) => browser.write(after, { [name]: 1 }))));
   assert.deepEqual(await browser.read(before), { user, a: 1, b: 1, c: 1, d: 1, e: 1, f: 1 });
-  assert.deepEqual([browser.sessionId, await store.get(id), (await eu.listSessions(user)).length], [id, null, 1]);
+  assert.deepEqual([browser.sessionId, await store.get(id), (await client.listSessions(user)).length], [id, null, 1]);
 });
 
 test("a request that loaded before the adoption loses neither its write nor its logout", async (t) => {
@@ -103,7 +91,7 @@ test("a global logout covers sessions that are not adopted yet, except the one t
 test("a previous store that fails or hangs blocks no login or logout, and costs no cookie", async (t) => {
   const healthy = await startRollout(t);
   for (const fault of [(...args) => args.at(-1)(new Error("down")), () => {}]) {
-    const { store, before, after } = await startRollout(t, 20);
+    const { store, before, after } = await startRollout(t, { timeoutMs: 20, namespace: healthy.namespace });
     Object.assign(store, { get: fault, set: fault, destroy: fault });
     for (const url of [before, after]) {
       const [browsing, entering, leaving] = await Promise.all(

@@ -7,8 +7,8 @@ import { sojournSession } from "sojourn-client/express";
 import { urls } from "./cluster.mjs";
 import { allowOneSession, LOGOUTS, shop } from "./logouts.mjs";
 import { startProxy } from "./proxy.mjs";
-import { Browser, browserWith, call, fieldsOf, SECRET, startApp } from "./site.mjs";
-import { connect, partitioned, uniqueName } from "./support.mjs";
+import { Browser, call, fieldsOf, SECRET, startApp } from "./site.mjs";
+import { connect, partitioned, replicasAgree, uniqueName } from "./support.mjs";
 
 const passport = new Passport();
 passport.serializeUser((user, done) => done(null, user));
@@ -21,7 +21,12 @@ async function startShop(t, options = {}) {
 
 async function loggedIn(site) {
   const user = uniqueName();
-  return { user, browser: await browserWith(site.eu, { passport: { user }, oidc_sid: user }) };
+  const browser = new Browser();
+  await browser.visit(site.eu, async (request) => {
+    await regenerate(request);
+    Object.assign(request.session, { passport: { user }, oidc_sid: user });
+  });
+  return { user, browser };
 }
 
 const connected = (action) => action();
@@ -114,49 +119,118 @@ test("destroying the old ID is a logout, except in the renewing request", async 
   assert.equal(await userOf(browser, site.eu), null);
 });
 
-for (const [name, renew] of RENEWALS) {
-  test(`a double click counts as one login, and both cookies work (${name})`, async (t) => {
-    await allowOneSession(t, true);
+/** Returns a logged-in browser and a copy of it, each with a request that has loaded the session. */
+async function doubleClick(site, region = "eu") {
+  const { user, browser } = await loggedIn(site);
+  const copy = browser.clone();
+  const [first, second] = await Promise.all([browser.pause(site.eu), copy.pause(site[region])]);
+  return { user, browser, copy, first, second };
+}
+
+for (const [region, during] of [
+  ["eu", connected],
+  ["us", connected],
+  ["us", partitioned],
+]) {
+  test(`a double click gives two different cookies that both work (${region}, ${during.name})`, async (t) => {
     const site = await startShop(t);
-    for (const [region, during] of [
-      ["eu", connected],
-      ["us", connected],
-      ["us", partitioned],
-    ]) {
-      const { user, browser } = await loggedIn(site);
-      const second = browser.clone();
-      const stolen = browser.clone();
-      await during(async () => {
-        const clicks = await Promise.all([browser.pause(site.eu), second.pause(site[region])]);
-        await Promise.all(clicks.map((resume) => resume(renew)));
-      });
-      const users = await Promise.all([browser, second, stolen].map((each) => userOf(each, site.eu)));
-      assert.deepEqual(users, [user, user, null]);
-      assert.equal((await shop.eu.listSessions(user)).length, 1);
+    // After an earlier namespace logout, an instance needs a proof, which it gets at any login.
+    await new Browser().visit(site[region], regenerate);
+    const clicks = await Promise.all(RENEWALS.map(() => doubleClick(site, region)));
+    const stolen = clicks.map(({ browser }) => browser.clone());
+    const renew = ({ first, second }, index) => [first, second].map((resume) => resume(RENEWALS[index][1]));
+    await during(() => Promise.all(clicks.flatMap(renew)));
+    await replicasAgree();
+    for (const [index, { user, browser, copy }] of clicks.entries()) {
+      const users = await Promise.all([browser, copy, stolen[index]].map((each) => userOf(each, site.eu)));
+      assert.deepEqual(users, [user, user, null], RENEWALS[index][0]);
+      assert.notEqual(browser.sessionId, copy.sessionId);
     }
   });
 }
+
+test("a double click evicts no session", async (t) => {
+  await allowOneSession(t);
+  const site = await startShop(t);
+  const { user, browser } = await loggedIn(site);
+  for (const resume of await Promise.all([browser.pause(site.eu), browser.pause(site.eu)])) await resume(copyFields);
+  assert.deepEqual([await userOf(browser, site.eu), (await shop.eu.listSessions(user)).length], [user, 1]);
+});
+
+test("a logout between the requests of a double click ends the second one's login", async (t) => {
+  const site = await startShop(t);
+  const keepFirst = ["keep", (user, keep) => shop.eu.endAllSessions(user, { keep })];
+  for (const [name, end] of [keepFirst, ...LOGOUTS]) {
+    if (name === "eviction") await allowOneSession(t);
+    const { user, browser, copy, first, second } = await doubleClick(site);
+    await first(copyFields);
+    await end(user, browser.sessionId);
+    await second(copyFields);
+    assert.deepEqual(await copy.read(site.eu), {}, name);
+  }
+});
+
+test("a logout under the old ID ends both logins of a double click", async (t) => {
+  const site = await startShop(t);
+  for (const [region, during] of Object.entries({ eu: connected, us: partitioned })) {
+    const { user, browser, copy, first, second } = await doubleClick(site);
+    const ending = await browser.clone().pause(site[region]);
+    await during(async () => {
+      await first(copyFields);
+      await second(copyFields);
+      await ending(logOut);
+    });
+    assert.deepEqual(
+      [await browser.read(site.eu), await copy.read(site.eu), await shop.eu.listSessions(user)],
+      [{}, {}, []],
+    );
+  }
+});
+
+test("a copied cookie that renews concurrently does not survive a logout of the other devices", async (t) => {
+  const site = await startShop(t);
+  for (const [region, during] of Object.entries({ eu: connected, us: partitioned })) {
+    const { user, browser, copy, first, second } = await doubleClick(site, region);
+    await during(async () => {
+      await first(copyFields);
+      await second(copyFields);
+      await shop.eu.endAllSessions(user, { keep: browser.sessionId });
+    });
+    assert.deepEqual([await userOf(browser, site[region]), await userOf(copy, site[region])], [user, null]);
+  }
+});
+
+test("a global logout can keep the ID before the user is set again", async (t) => {
+  const site = await startShop(t);
+  const { user, browser } = await loggedIn(site);
+  await browser.visit(site.eu, async (request) => {
+    await regenerate(request);
+    await shop.eu.endAllSessions(user, { keep: request.sessionID });
+    request.session.passport = { user };
+  });
+  assert.equal(await userOf(browser, site.eu), user);
+});
 
 test("concurrent logins of different users never share a session", async (t) => {
   const site = await startShop(t);
   for (const [region, during] of Object.entries({ eu: connected, us: partitioned })) {
     for (const order of [(logins) => logins, (logins) => logins.reverse()]) {
-      const { user, browser } = await loggedIn(site);
-      const bob = browser.clone();
-      const logins = [
-        [user, await browser.pause(site.eu)],
-        ["bob", await bob.pause(site[region])],
-      ];
+      const { user, browser, copy, first, second } = await doubleClick(site, region);
       await during(async () => {
-        for (const [name, resume] of order(logins)) await resume((request) => logIn(request, name));
+        for (const [name, resume] of order([
+          [user, first],
+          ["bob", second],
+        ]))
+          await resume((request) => logIn(request, name));
+        browser.cookies.delete("connect.sid-causal");
+        assert.equal(await userOf(browser, site[region]), null);
       });
-      assert.equal(await userOf(browser, site.eu), null);
-      assert.notEqual(await userOf(bob, site.eu), user);
+      assert.deepEqual([await userOf(browser, site.eu), await userOf(copy, site.eu)], [null, "bob"]);
     }
   }
 });
 
-test("regenerate returns the final ID, and drops the fields, roles and cookie age", async (t) => {
+test("regenerate drops the fields, roles and cookie age, and only the same user keeps the record", async (t) => {
   const site = await startShop(t);
   for (const fields of [{ user: "ada" }, { user: "bob" }, { flash: "bye" }, {}]) {
     const browser = new Browser();
@@ -167,16 +241,20 @@ test("regenerate returns the final ID, and drops the fields, roles and cookie ag
     const resume = await browser.pause(site.eu);
     await early({ early: true });
     await shop.eu.update(browser.sessionId, { login: { principal: "ada", roles: ["admin"] } });
+    const before = await shop.eu.get(browser.sessionId);
     const ids = await resume(async (request) => {
       await regenerate(request);
       await assert.rejects(call(request, "reload"));
       Object.assign(request.session, fields);
+      // Until then, the same user may still follow.
+      if (!fields.user) await call(request, "save");
       return [request.sessionID, request.session.id];
     });
     await late({ mfaPassed: "again" });
     assert.deepEqual(ids, [browser.sessionId, browser.sessionId]);
     assert.deepEqual(await browser.read(site.us), fields);
-    const { login, idleTimeoutMs } = await shop.eu.get(browser.sessionId);
+    const { login, idleTimeoutMs, feedKey } = await shop.eu.get(browser.sessionId);
+    assert.equal(feedKey === before.feedKey, fields.user === "ada");
     assert.deepEqual([login?.principal || undefined, login?.roles ?? [], idleTimeoutMs], [fields.user, [], 1_800_000]);
   }
 });
@@ -219,7 +297,8 @@ test("a browser that missed the new cookie can start an anonymous session later"
   const metadata = { rotated_at_ms: "0", answered_at_ms: "5000" };
   const error = JSON.stringify({ code: "failed_precondition", message: "", reason: "SESSION_ROTATED", metadata });
   const reject = (response) => response.writeHead(400, { "content-type": "application/json" }).end(error);
-  const proxy = await startProxy(t, urls.eu, { intercept: (_, number) => number === 2 && reject });
+  const rejections = [reject];
+  const proxy = await startProxy(t, urls.eu, { intercept: ({ method }) => method === "Get" && rejections.pop() });
   const site = await startShop(t, { client: connect(proxy.url) });
   const { browser } = await loggedIn(site);
   await browser.write(site.eu, { cart: 1 });

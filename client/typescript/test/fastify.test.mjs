@@ -61,6 +61,40 @@ for (const [version, plugin] of Object.entries({ 11.1: earlier, 11.2: current })
       assert.deepEqual(await read(browser, url), expected);
     }
   });
+
+  test(`${version}: a copy that regenerates across a partition gains no login, and escapes no logout`, async (t) => {
+    const site = { eu: await start(t, plugin, eu), us: await start(t, plugin, us) };
+    const keepUser =
+      () =>
+      ({ session }) =>
+        session.regenerate(["user"]);
+    const cases = [
+      [logIn, logIn],
+      [keepUser, keepUser],
+      [keepUser, logIn],
+      [logIn, keepUser],
+      [() => logIn("bob"), logIn],
+    ];
+    const users = cases.map(uniqueName);
+    const owners = await Promise.all(users.map((user) => browserWith(site.eu, { user })));
+    const copies = owners.map((owner) => owner.clone());
+    await partitioned(async () => {
+      for (const [index, [ownerRenewal, copyRenewal]] of cases.entries()) {
+        const user = users[index];
+        await owners[index].visit(site.eu, ownerRenewal(user));
+        await copies[index].visit(site.us, copyRenewal(user));
+        assert.notEqual((await read(copies[index], site.eu)).user, "bob");
+        await owners[index].visit(site.eu, ({ session }) => {
+          const keep = session.sessionStoreId ?? session.sessionId;
+          return eu.endAllSessions(user, session.user === user ? { keep } : {});
+        });
+      }
+    });
+    assert.deepEqual(
+      await Promise.all(copies.map((copy) => read(copy, site.us))),
+      cases.map(() => ({})),
+    );
+  });
 }
 
 test("during a partition, an unknown cookie can log in and out, and a regenerate gains no login", async (t) => {

@@ -54,14 +54,13 @@ test("the renewed session has only the new login and content", async () => {
   for (const other of ["bob", "ada"]) assert.notEqual((await eu.login(other, { replaces: old.id })).id, renewed.id);
 });
 
-test("a repeated login counts once, and every result works", async (t) => {
-  await allowOneSession(t, true);
+test("each repetition of a login gets its own ID, and every result works", async () => {
   const user = uniqueName();
   const { id } = await eu.login(user);
   const logIn = (client) => client.login(user, { replaces: id });
   const results = await partitioned(async () => [...(await Promise.all([eu, eu, us].map(logIn))), await logIn(eu)]);
   for (const result of results) await us.get(result.id);
-  assert.equal((await eu.listSessions(user)).length, 1);
+  assert.equal(new Set(results.map((result) => result.id)).size, results.length);
 });
 
 test("an adopted ID or an earlier deadline needs a new session", async () => {

@@ -3,10 +3,13 @@ import session from "express-session";
 import { UsageError } from "../errors.js";
 import { withHttpStatus } from "../store/callbacks.js";
 import { openRepository, type StoreOptions } from "../store/options.js";
+import { PROOF_FIELD } from "../store/previous-store.js";
+import { type SweepOptions, type SweepResult, sweep } from "../store/sweep.js";
 import { saveBeforeHeaders } from "./response-hold.js";
 import { type MiddlewareSettings, RequestStore } from "./store.js";
 
 export type { PreviousOptions } from "../store/previous-store.js";
+export type { SweepOptions, SweepResult };
 
 /** Returns the logged-in user's ID from a session's fields as they are stored, or nothing if nobody is logged in. */
 export type UserSelector = (fields: Partial<session.SessionData> & Record<string, unknown>) => unknown;
@@ -60,7 +63,15 @@ export function sojournSession(options: SojournSessionOptions): RequestHandler {
   };
 }
 
-/** express-session drops the names that `req.session` already has. */
+/**
+ * Prepares a rollback: deletes the previous store's copies of sessions that have ended or moved to Sojourn, which the
+ * old code would serve again. It adopts nothing, and is safe to repeat.
+ */
+export function sweepPreviousStore(options: SweepOptions<UserSelector>): Promise<SweepResult> {
+  return sweep(options);
+}
+
+/** express-session drops the names that `req.session` already has. Older packages adopt the proof like a field. */
 function isFieldName(name: string): boolean {
-  return name !== "id" && name !== "req" && !(name in session.Session.prototype);
+  return name !== "id" && name !== "req" && name !== PROOF_FIELD && !(name in session.Session.prototype);
 }

@@ -1,13 +1,13 @@
 import type { CipherKey } from "node:crypto";
 import type { Request } from "express";
 import session from "express-session";
-import type { Session } from "../results.js";
 import { type Callback, notify } from "../store/callbacks.js";
 import { ignoreUnresolved, type Repository } from "../store/repository.js";
 import { COOKIE_ATTRIBUTE, Snapshot } from "../store/snapshot.js";
-import type { Stored } from "../store/stored.js";
+import type { Renewal, Stored } from "../store/stored.js";
 import { CompanionCookies, CookieRecorder } from "./cookies.js";
 import { watchForLogout } from "./logout-watch.js";
+import { ProvisionalId } from "./provisional-id.js";
 import { OperationQueue } from "./queue.js";
 import type { Saver } from "./response-hold.js";
 import { TrackedSession } from "./tracked-session.js";
@@ -32,7 +32,6 @@ export class RequestStore extends session.Store implements Saver {
   readonly recorder = new CookieRecorder();
   readonly #settings: MiddlewareSettings;
   readonly #request: Request;
-  readonly #secret: CipherKey;
   readonly #visitor: Visitor;
   readonly #queue = new OperationQueue();
   readonly #sessions = new Map<string, TrackedSession>();
@@ -43,6 +42,7 @@ export class RequestStore extends session.Store implements Saver {
   /** The session and its cookie at the moment when the handler began the response. */
   #head: { tracked: TrackedSession; cookie: string | undefined } | undefined;
   #regenerated: TrackedSession | undefined;
+  #provisionalId: ProvisionalId | undefined;
   #hasClearedUser = false;
   #hasFailed = false;
 
@@ -52,7 +52,6 @@ export class RequestStore extends session.Store implements Saver {
     const secrets = settings.secrets ?? [(request as Request & { secret: string }).secret];
     this.#settings = settings;
     this.#request = request;
-    this.#secret = secrets[0] as CipherKey;
     this.#visitor = new Visitor(settings.repository, new CompanionCookies(cookie, settings.name, secrets), userAgent);
   }
 
@@ -72,11 +71,11 @@ export class RequestStore extends session.Store implements Saver {
   }
 
   override set(id: string, data: session.SessionData, callback?: Callback): void {
-    notify(this.#write(this.#planSave(this.#track(id), data, true)), callback);
+    notify(this.#write(this.#planSave(this.#track(this.#settle(id)), data, true)), callback);
   }
 
   override destroy(id: string, callback?: Callback): void {
-    notify(this.#write(this.#planDestroy(this.#track(id))), callback);
+    notify(this.#write(this.#planDestroy(this.#track(this.#settle(id)))), callback);
   }
 
   override touch(id: string, data: session.SessionData, callback?: Callback): void {
@@ -103,7 +102,8 @@ export class RequestStore extends session.Store implements Saver {
   }
 
   beginResponse(): void {
-    const { session: data, sessionID: id } = this.#request;
+    const id = this.#settle(this.#request.sessionID);
+    const data = this.#request.session;
     this.#cookie = data?.cookie ?? this.#cookie;
     this.#head = { tracked: this.#track(id), cookie: undefined };
     try {
@@ -114,7 +114,7 @@ export class RequestStore extends session.Store implements Saver {
   }
 
   commit(isFirst: boolean): Promise<void> | undefined {
-    const tracked = this.#track(this.#request.sessionID);
+    const tracked = this.#track(this.#settle(this.#request.sessionID));
     // The application has seen the failure. Another attempt could replace the response that it chose.
     const write = this.#hasFailed ? undefined : this.#planCommit(tracked, isFirst);
     if (!write && this.#queue.isEmpty && !this.#regenerated?.renewal) return undefined;
@@ -127,7 +127,7 @@ export class RequestStore extends session.Store implements Saver {
       } finally {
         // No browser gets an ID that was not saved. Free its place in the user's session limit if possible.
         const isAbandoned = this.#hasFailed || this.#regenerated !== tracked;
-        if (isAbandoned && this.#regenerated?.renewal?.rotated) await this.#regenerated.end("replaced").catch(() => {});
+        if (isAbandoned && this.#regenerated?.renewal?.renewed) await this.#regenerated.end("replaced").catch(() => {});
       }
     });
   }
@@ -149,6 +149,33 @@ export class RequestStore extends session.Store implements Saver {
     return tracked;
   }
 
+  /** If `id` is provisional, moves the renewal to the final ID, and returns that. */
+  #settle(id: string): string {
+    const provisional = this.#provisionalId;
+    if (!provisional || (id !== provisional.renewedId && id !== provisional.generatedId)) return id;
+    this.#provisionalId = undefined;
+    return this.#trackRegenerated(provisional.settle(), this.#takeRenewal()).id;
+  }
+
+  #takeRenewal(): Renewal | undefined {
+    const renewal = this.#regenerated?.renewal;
+    if (this.#regenerated) this.#regenerated.renewal = undefined;
+    return renewal;
+  }
+
+  #trackRegenerated(id: string, renewal: Renewal | undefined): TrackedSession {
+    this.#regenerated = this.#track(id, true);
+    this.#regenerated.renewal = renewal;
+    return this.#regenerated;
+  }
+
+  /** Returns an empty session with a new ID, without giving it to the request. */
+  #generateDetached(): Request["session"] {
+    const scratch: Request = Object.create(this.#request, { sessionID: { writable: true } });
+    this.generate(scratch);
+    return scratch.session;
+  }
+
   async #loadFirst(cookieId: string): Promise<session.SessionData | null> {
     const found = await this.#visitor.load(cookieId);
     if (!found) return null;
@@ -168,9 +195,7 @@ export class RequestStore extends session.Store implements Saver {
     const data = found.original ?? found.snapshot.toData();
     if (!(found.session ? found.session.attributes[COOKIE_ATTRIBUTE] : data.cookie)) {
       // Another client has created the session, so it gets the default cookie.
-      const scratch: Request = Object.create(this.#request);
-      this.generate(scratch);
-      data.cookie = JSON.parse(JSON.stringify(scratch.session.cookie));
+      data.cookie = JSON.parse(JSON.stringify(this.#generateDetached().cookie));
       found.snapshot = new Snapshot(data);
     }
     tracked.stored = found;
@@ -235,31 +260,27 @@ export class RequestStore extends session.Store implements Saver {
 
   async #regenerate(request: Request): Promise<void> {
     const tracked = this.#track(request.sessionID);
+    const { recentProof, settings } = this.#settings.repository;
     // No browser has the ID of an unsaved renewal, so it can stay.
-    if (tracked.renewal) return this.#startEmptySession(request, tracked.id);
-    let principal: string | undefined;
-    let rotated: Session | undefined;
+    let renewal = this.#takeRenewal();
     try {
       // A renewal needs a new cookie.
-      principal = request.session && !this.#head ? await tracked.renewableUser() : undefined;
-      if (principal === undefined) await tracked.end("logout").catch(ignoreUnresolved);
-      else rotated = await tracked.rotate(this.#secret, principal);
+      if (!renewal && request.session && !this.#head) {
+        // If the attempt fails, this keeps a handler that ignores the error from saving the user in a new session.
+        renewal = tracked.planRenewal();
+        renewal &&= await tracked.renew(renewal, () => this.#generateDetached().id);
+      }
+      if (!renewal) await tracked.end("logout").catch(ignoreUnresolved);
       await this.#visitor.startOver();
+      // Logins keep it fresh enough, so ordinary requests need not pay for it.
+      await recentProof.refresh(settings.client);
     } finally {
       // As in express-session, the request gets an empty session even after a failure.
-      this.#startEmptySession(request, rotated?.id);
-      this.#regenerated = this.#track(request.sessionID, true);
-      if (tracked.stored && principal !== undefined) this.#regenerated.renewal = { previous: tracked.stored, rotated };
+      this.generate(request);
+      const { user } = settings;
+      this.#provisionalId = renewal?.renewed && new ProvisionalId(request, renewal.renewed.id, renewal.principal, user);
+      this.#trackRegenerated(request.sessionID, renewal);
     }
-  }
-
-  #startEmptySession(request: Request, id: string | undefined): void {
-    this.generate(request);
-    if (id === undefined) return;
-    // `req.session.id` is read-only, so another ID needs another object.
-    const { cookie } = request.session;
-    request.sessionID = id;
-    super.createSession(request, { cookie }).cookie = cookie;
   }
 
   #write(write: Write | undefined): Promise<void> {

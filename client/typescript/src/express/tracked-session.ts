@@ -1,11 +1,7 @@
-import type { CipherKey } from "node:crypto";
 import { SessionEndedError, UsageError } from "../errors.js";
-import { ignoreEnded, supportsRenewal } from "../renewal.js";
-import type { Session } from "../results.js";
-import { isUnresolved, type Repository } from "../store/repository.js";
+import type { Repository } from "../store/repository.js";
 import type { Snapshot } from "../store/snapshot.js";
-import { type Stored, toLogin, toStored } from "../store/stored.js";
-import { rotate, saveFirst } from "./regeneration.js";
+import type { Renewal, Stored } from "../store/stored.js";
 
 /** What one request knows about one session ID. */
 export class TrackedSession {
@@ -18,8 +14,8 @@ export class TrackedSession {
   isSaveRequested = false;
   /** This request has revoked or renewed the ID itself, so nothing is left to revoke. */
   isRetired = false;
-  /** Present from the `regenerate` of a logged-in session until its first save. `rotated` is absent if that failed. */
-  renewal: { previous: Stored; rotated: Session | undefined } | undefined;
+  /** Present from the `regenerate` of a logged-in session until its first save. */
+  renewal: Renewal | undefined;
 
   constructor(
     readonly repository: Repository,
@@ -62,29 +58,24 @@ export class TrackedSession {
 
   async end(reason: string): Promise<void> {
     if (this.isRetired) return;
-    const { previous, rotated } = this.renewal ?? {};
-    const target = previous && rotated ? toStored(rotated, previous.snapshot) : (previous ?? this.stored);
-    if (target || !this.isNew) this.writeToken = await this.repository.end(target?.id ?? this.id, target, reason);
+    const { repository, renewal, stored } = this;
+    if (renewal) this.writeToken = await repository.abandon(renewal, reason);
+    else if (stored || !this.isNew) this.writeToken = await repository.end(this.id, stored, reason);
     this.#retire();
   }
 
-  /** Returns the stored user if `regenerate` must renew their session instead of ending it. */
-  async renewableUser(): Promise<string | undefined> {
-    const principal = this.stored?.snapshot.principal(this.repository.settings.user);
-    if (this.isRetired || principal === undefined) return undefined;
-    const isRenewable = this.stored?.session ? supportsRenewal(this.stored.session) : await this.#leavesPreviousStore();
-    return isRenewable ? principal : undefined;
+  /** Returns `undefined` if nobody is logged in. */
+  planRenewal(): Renewal | undefined {
+    const { stored: previous, userAgent } = this;
+    const principal = previous?.snapshot.principal(this.repository.settings.user);
+    return previous && principal !== undefined && !this.isRetired ? { previous, principal, userAgent } : undefined;
   }
 
-  async rotate(secret: CipherKey, principal: string): Promise<Session | undefined> {
-    if (!this.stored?.session) {
-      // The session was loaded from the previous store, and may still have to be adopted.
-      const adopted = await this.repository.load(this.id, { userAgent: this.userAgent }).catch(ignoreEnded);
-      if (adopted?.session?.login?.principal !== principal) return undefined;
-    }
-    const rotated = await rotate(this.repository.settings.client, secret, this.stored as Stored, principal);
-    if (rotated) this.#retire();
-    return rotated;
+  /** Returns `undefined` if `regenerate` must end the session instead. */
+  async renew(planned: Renewal, generateId: () => string): Promise<Renewal | undefined> {
+    const renewal = await this.repository.renew(planned, generateId);
+    if (renewal?.save) this.#retire();
+    return renewal;
   }
 
   noteEnded(error: unknown): undefined {
@@ -93,36 +84,17 @@ export class TrackedSession {
     return undefined;
   }
 
-  /** Even before the switch, a global logout's `keep` or an instance with a faster clock can move or end a session. */
-  async #leavesPreviousStore(): Promise<boolean> {
-    try {
-      return this.repository.hasSwitched || (await this.repository.load(this.id)).session !== undefined;
-    } catch (error) {
-      if (isUnresolved(error)) return false;
-      ignoreEnded(error);
-      return true;
-    }
-  }
-
   async #saveFirst(current: Snapshot): Promise<Stored | undefined> {
-    const { repository, id, userAgent } = this;
-    if (this.renewal) return this.#finishRenewal(this.renewal.previous, this.renewal.rotated, current);
+    const { repository, id, userAgent, renewal } = this;
     if (!this.isNew) throw new UsageError("load a session before you save it");
-    return repository.create(id, current, userAgent);
-  }
-
-  async #finishRenewal(previous: Stored, rotated: Session | undefined, current: Snapshot): Promise<Stored | undefined> {
-    const { client, user } = this.repository.settings;
-    const principal = current.principal(user);
-    if (rotated) {
-      const saved = await saveFirst(client, rotated, previous.snapshot, current, toLogin(principal, this.userAgent));
+    if (renewal && renewal.principal === current.principal(repository.settings.user)) {
+      const saved = await renewal.save?.(id, current);
+      // A new session could carry the user past a logout, so a failed renewal stays open, to discard later saves too.
       if (saved) this.renewal = undefined;
-      return saved && toStored(saved, current);
+      return saved;
     }
-    // A new session would carry the user past a logout. The renewal stays open, to discard later saves too.
-    if (principal === previous.snapshot.principal(user)) return undefined;
-    await this.repository.end(previous.id, previous, "logout");
-    const created = await this.repository.create(this.id, current, this.userAgent);
+    if (renewal) await repository.abandon(renewal, "logout");
+    const created = await repository.create(id, current, userAgent);
     this.renewal = undefined;
     return created;
   }

@@ -1,11 +1,10 @@
 import { Sojourn } from "../client.js";
-import { UsageError } from "../errors.js";
 import { checkInteger, rejectUnknownOptions } from "../validation.js";
 import { type PreviousOptions, PreviousStore } from "./previous-store.js";
 import { Repository } from "./repository.js";
 import type { StoreSettings } from "./stored.js";
 import { SwitchingRepository } from "./switching.js";
-import { defaultUser, type UserSelector } from "./user.js";
+import { checkUserSelector, defaultUser, type UserSelector } from "./user.js";
 
 /** The highest absolute timeout that a node can allow. Nodes clamp it to the namespace's limit. */
 const ABSOLUTE_TIMEOUT_MS_MAX = 100 * 24 * 60 * 60 * 1000;
@@ -33,7 +32,7 @@ export function openRepository(
     ...rest
   } = options;
   rejectUnknownOptions(rest);
-  if (typeof user !== "function") throw new UsageError("user must be a function that returns the user's ID");
+  checkUserSelector(user);
   checkInteger("absoluteTimeoutMs", absoluteTimeoutMs, 1, ABSOLUTE_TIMEOUT_MS_MAX);
   const settings = { client, user, absoluteTimeoutMs, ...framework };
   return previous ? new SwitchingRepository(settings, new PreviousStore(previous)) : new Repository(settings);

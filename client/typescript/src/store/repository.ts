@@ -1,9 +1,23 @@
-import { InvalidRequestError, NotYetError, SessionNotFoundError, SojournError } from "../errors.js";
-import { endUnderAnyId } from "../renewal.js";
+import { ConflictError, NotYetError, SessionNotFoundError, SojournError } from "../errors.js";
+import type { CreateOptions, Login } from "../options.js";
+import { endSiblings, endUnderAnyId, ignoreEnded, supportsRenewal, wasJustRenewed } from "../renewal.js";
+import type { Session } from "../results.js";
+import { createOrAdopt } from "./admission.js";
 import { PreviousStoreError } from "./previous-store.js";
+import { RecentProof } from "./recent-proof.js";
+import { rotate, saveRotated } from "./rotation.js";
 import { Save } from "./save.js";
+import { createSibling } from "./sibling.js";
 import type { Snapshot } from "./snapshot.js";
-import { fromSession, type Stored, type StoreSettings, toLogin, toStored } from "./stored.js";
+import {
+  fromSession,
+  isMalformedId,
+  type Renewal,
+  type Stored,
+  type StoreSettings,
+  toLogin,
+  toStored,
+} from "./stored.js";
 
 export interface LoadOptions {
   touch?: boolean;
@@ -23,23 +37,19 @@ export function ignoreUnresolved(error: unknown): void {
   if (!isUnresolved(error)) throw error;
 }
 
-function isMalformedId(error: unknown): boolean {
-  return error instanceof InvalidRequestError && /^(adopted_)?session_id$/.test(error.metadata.field ?? "");
-}
-
 /** Keeps a framework's sessions in Sojourn. Using a session that has ended fails with `SessionEndedError`. */
 export class Repository {
-  constructor(readonly settings: StoreSettings) {}
+  readonly recentProof = new RecentProof();
 
-  /** Whether new sessions go to Sojourn. */
-  get hasSwitched(): boolean {
-    return true;
-  }
+  constructor(readonly settings: StoreSettings) {}
 
   async load(id: string, { touch, causalToken, onStale }: LoadOptions = {}): Promise<Stored> {
     try {
       const options = { touch, causalToken, onStale, allowStale: true, retryLookup: false };
-      return fromSession(await this.settings.client.get(id, options), this.settings);
+      const renewalProof = this.recentProof.value;
+      const stored = fromSession(await this.settings.client.get(id, options), this.settings);
+      stored.renewalProof = renewalProof;
+      return stored;
     } catch (error) {
       if (!isMalformedId(error)) throw error;
       throw new SessionNotFoundError({
@@ -50,19 +60,24 @@ export class Repository {
     }
   }
 
-  async create(id: string, current: Snapshot, userAgent?: string, switchedAtMs?: number): Promise<Stored> {
+  async create(
+    id: string,
+    current: Snapshot,
+    userAgent?: string,
+    adoption?: Pick<CreateOptions, "switchedAtMs" | "loginProof">,
+  ): Promise<Stored> {
     const { client, user, absoluteTimeoutMs } = this.settings;
-    const created = await client.create({
+    const created = await createOrAdopt(client, {
       id,
       set: current.attributes(),
       login: toLogin(current.principal(user), userAgent),
       idleTimeoutMs: current.idleTimeoutMs,
       absoluteTimeoutMs,
       clampTimeouts: true,
-      switchedAtMs,
+      ...adoption,
     });
     // An adoption returns the current content if another request was first.
-    return switchedAtMs === undefined ? toStored(created, current) : fromSession(created, this.settings);
+    return adoption === undefined ? toStored(created, current) : fromSession(created, this.settings);
   }
 
   /** Writes what has changed since `loaded`. Returns `undefined` if the write was stale and has been discarded. */
@@ -73,6 +88,29 @@ export class Repository {
 
   async touch({ id, causalToken }: Stored, _data: object): Promise<void> {
     await this.settings.client.touch(id, { causalToken, allowStale: true });
+  }
+
+  /** Invalidates the ID of a logged-in session. Returns `undefined` if the nodes cannot renew sessions. */
+  async renew(planned: Renewal, _generateId: () => string): Promise<Renewal | undefined> {
+    const { client } = this.settings;
+    const { previous, principal, userAgent } = planned;
+    if (!supportsRenewal(previous.session as Session)) return undefined;
+    try {
+      const renewed = await rotate(client, previous, toLogin(principal, userAgent) as Login);
+      return renewed ? { ...planned, renewed, save: (_, current) => saveRotated(client, renewed, current) } : planned;
+    } catch (error) {
+      if (!(error instanceof ConflictError)) ignoreEnded(error);
+      if (!wasJustRenewed(error)) return planned;
+      return { ...planned, save: (id, current) => createSibling(client, planned, id, current) };
+    }
+  }
+
+  /** Ends the login of a renewal whose user was not saved again. Returns a causal token, if there is one. */
+  async abandon({ previous, renewed }: Renewal, reason: string): Promise<string | undefined> {
+    if (!renewed?.session) return this.end(previous.id, previous, reason);
+    const causalToken = await this.end(renewed.id, renewed, reason);
+    await endSiblings(this.settings.client, renewed.session, { reason });
+    return causalToken;
   }
 
   /** Returns a causal token, if there is one. */

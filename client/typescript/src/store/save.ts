@@ -2,8 +2,9 @@
 //
 // Two mechanisms keep users apart. A replica that has the change of user rejects a stale write, because the owner
 // attribute is not as expected. One that lacks it accepts the write in the old user generation, which merges discard.
+import { randomBytes } from "node:crypto";
 import { ConflictError, LimitExceededError, RateLimitedError, UsageError } from "../errors.js";
-import type { Attributes, UpdateOptions } from "../options.js";
+import type { Attributes, Login, UpdateOptions } from "../options.js";
 import { endUnderAnyId, replaceContent, supportsRenewal } from "../renewal.js";
 import type { Session, UpdateResult } from "../results.js";
 import { COOKIE_ATTRIBUTE, type Difference, type Snapshot } from "./snapshot.js";
@@ -21,6 +22,7 @@ import { toPrincipal } from "./user.js";
 
 /** Each further attempt needs another concurrent change of user. */
 const ATTEMPTS_MAX = 4;
+const RENEWAL_ROLE_PREFIX = "sojourn:renewal:";
 
 export class Save {
   readonly #loadedUser: string | undefined;
@@ -52,7 +54,13 @@ export class Save {
   }
 
   #apply(latest: Stored): Promise<Stored> {
-    if (this.#wantedUser === this.#loadedUser) return this.#writeFields(latest, latest.owner);
+    if (this.#wantedUser === this.#loadedUser) {
+      const { generationField } = this.settings;
+      const login = latest.session?.login;
+      const isRenewal = login?.principal && generationField && generationField in this.changes.set;
+      const changes = isRenewal ? { ...this.changes, login: makeExclusive(login) } : this.changes;
+      return this.#writeFields(latest, latest.owner, changes);
+    }
     return this.#loadedUser === undefined ? this.#logIn(latest) : this.#replaceUser(latest);
   }
 
@@ -84,8 +92,8 @@ export class Save {
     return undefined;
   }
 
-  async #writeFields(latest: Stored, owner: Owner | undefined): Promise<Stored> {
-    const { causalToken } = await this.#update(latest, this.changes);
+  async #writeFields(latest: Stored, owner: Owner | undefined, changes: UpdateOptions = this.changes): Promise<Stored> {
+    const { causalToken } = await this.#update(latest, changes);
     return { id: latest.id, snapshot: this.current, session: latest.session, causalToken, owner };
   }
 
@@ -138,7 +146,11 @@ export class Save {
   async #setUser(latest: Stored, principal: string | undefined, changes: UpdateOptions): Promise<Session> {
     const owner: Owner = [(latest.owner?.[0] ?? 0) + 1, principal ?? ""];
     const set = { ...changes.set, [OWNER_ATTRIBUTE]: owner };
-    const login = toLogin(principal, this.userAgent) ?? NOBODY;
+    const { generationField } = this.settings;
+    const isRenewal =
+      principal && latest.session?.userGeneration && generationField && this.current.field(generationField);
+    const plain = toLogin(principal, this.userAgent) ?? NOBODY;
+    const login = isRenewal ? makeExclusive(plain) : plain;
     return (await this.#update(latest, { ...changes, set, login, returnSession: true })).session as Session;
   }
 
@@ -152,4 +164,13 @@ export class Save {
   async #end({ id, session }: Stored, reason: string): Promise<void> {
     await endUnderAnyId(this.settings.client, id, session, { reason });
   }
+}
+
+/**
+ * Adds a random role, so that a concurrent login ends the session. A framework with generations renews a cookie under
+ * the same ID, so a copy's renewal could otherwise win the merge, and be the one that a global logout has kept.
+ */
+function makeExclusive(login: Login): Login {
+  const roles = (login.roles ?? []).filter((role) => !role.startsWith(RENEWAL_ROLE_PREFIX));
+  return { ...login, roles: [...roles, RENEWAL_ROLE_PREFIX + randomBytes(6).toString("hex")] };
 }

@@ -1,5 +1,6 @@
 // What the stores remember about a session between loading and saving it.
 import type { Sojourn } from "../client.js";
+import { InvalidRequestError } from "../errors.js";
 import type { Login } from "../options.js";
 import type { Session } from "../results.js";
 import { COOKIE_ATTRIBUTE, RESERVED_PREFIX, type SessionData, Snapshot } from "./snapshot.js";
@@ -32,6 +33,25 @@ export interface Stored {
   owner?: Owner;
   /** What the previous store returned, which may contain more than JSON. */
   original?: SessionData;
+  /** Shows which logouts precede the login of a session in the previous store. */
+  loginProof?: string;
+  /** The proof for another record that continues this login. It excuses no logout that followed the load. */
+  renewalProof?: string;
+}
+
+/** A logged-in session between its `regenerate` and the next save. */
+export interface Renewal {
+  previous: Stored;
+  principal: string;
+  userAgent: string | undefined;
+  /** The session under the ID that only the same user may get. If absent, any new ID will do. */
+  renewed?: Stored;
+  /** Saves the same user under the new ID. Absent if their login has ended. */
+  save?: (id: string, current: Snapshot) => Promise<Stored | undefined>;
+}
+
+export function isMalformedId(error: unknown): boolean {
+  return error instanceof InvalidRequestError && /^(adopted_)?session_id$/.test(error.metadata.field ?? "");
 }
 
 export function toStored(session: Session, snapshot: Snapshot): Stored {
@@ -49,7 +69,7 @@ export function fromSession(session: Session, { isFieldName }: StoreSettings): S
   return toStored(session, new Snapshot(data));
 }
 
-export function toLogin(principal: string | undefined, userAgent: string | undefined): Login | undefined {
+export function toLogin(principal: string | undefined, userAgent = "", tag = ""): Login | undefined {
   if (principal === undefined) return undefined;
-  return { principal, device: userAgent?.replace(/[^ -~]/g, "?").slice(0, DEVICE_BYTES_MAX) };
+  return { principal, device: userAgent.replace(/[^ -~]/g, "?").slice(0, DEVICE_BYTES_MAX - tag.length) + tag };
 }

@@ -1,21 +1,29 @@
 import {
   InvalidRequestError,
   LimitExceededError,
-  NotYetError,
   SessionEndedError,
   SessionNotFoundError,
   SojournError,
   UsageError,
 } from "../errors.js";
 import { beforeKeeping } from "../keep-hooks.js";
-import { ignoreEnded } from "../renewal.js";
-import type { PreviousStore } from "./previous-store.js";
+import { ignoreEnded, RENEWED_REASON, wasJustRenewed } from "../renewal.js";
+import { checkAdmission, hasSameIdentity, identityOf, ignoreUnknown, isUnknownId, isUnsupported } from "./admission.js";
+import { type PreviousStore, PreviousStoreError } from "./previous-store.js";
+import { noteNewId, readNewIds } from "./renewal-notes.js";
 import { isUnresolved, type LoadOptions, Repository } from "./repository.js";
 import { Snapshot } from "./snapshot.js";
-import type { Stored, StoreSettings } from "./stored.js";
+import type { Renewal, Stored, StoreSettings } from "./stored.js";
 
 /** For best-effort requests to the previous store, which has already emitted a warning. */
 const ignore = (): undefined => undefined;
+
+interface Revocation {
+  hasTombstone: boolean;
+  /** The reason of the ID's earliest revocation. */
+  firstReason: string;
+  causalToken?: string;
+}
 
 /**
  * Keeps sessions in the previous store until the switch, and then moves each to Sojourn on first use.
@@ -28,103 +36,217 @@ export class SwitchingRepository extends Repository {
   constructor(settings: StoreSettings, previous: PreviousStore) {
     super(settings);
     this.#previous = previous;
-    beforeKeeping(settings.client, async (id) => {
+    beforeKeeping(settings.client, async (id, principal) => {
       try {
         const found = await this.load(id);
+        if (found.renewalProof) return !found.session && this.#userOf(found.snapshot) === principal;
+        // A node that cannot check a session can keep it only after its adoption.
         if (!found.session) await this.#adopt(found, undefined);
       } catch (error) {
         if (!isUnresolved(error)) ignoreEnded(error);
       }
+      return false;
     });
   }
 
-  override get hasSwitched(): boolean {
+  get #hasSwitched(): boolean {
     return Date.now() >= this.#previous.switchAtMs;
   }
 
   override async load(id: string, options: LoadOptions = {}): Promise<Stored> {
-    const known = await super.load(id, options).catch(ignoreUnknown);
-    if (known) return known;
-    const found = await this.#loadPrevious(id);
+    const found = await this.#deleteIfEnded(id, this.#find(id, options));
     // A parallel request may have just moved the session.
-    if (!found) return super.load(id, { touch: options.touch });
-    return this.hasSwitched ? this.#adopt(found, options.userAgent) : found;
+    return found ?? super.load(id, { touch: options.touch });
   }
 
-  override async create(id: string, current: Snapshot, userAgent?: string): Promise<Stored> {
-    if (this.hasSwitched) return super.create(id, current, userAgent);
+  override async create(id: string, snapshot: Snapshot, userAgent?: string): Promise<Stored> {
+    if (this.#hasSwitched) return super.create(id, snapshot, userAgent);
+    const loginProof = await this.#issueProof(this.#userOf(snapshot));
     // A login must work while the previous store is down.
-    return this.#savePrevious(id, current).catch(() => super.create(id, current, userAgent));
+    return this.#savePrevious({ id, snapshot, loginProof }).catch(() => super.create(id, snapshot, userAgent));
   }
 
   override async save(loaded: Stored, current: Snapshot, userAgent?: string): Promise<Stored | undefined> {
     const { id } = loaded;
     if (loaded.session) return super.save(loaded, current, userAgent);
-    if (this.hasSwitched) return super.save(loaded, current, userAgent, await this.load(id, { userAgent }));
+    const loadedUser = this.#userOf(loaded.snapshot);
+    const keepsUser = loadedUser !== "" && loadedUser === this.#userOf(current);
+    const isLogin = !keepsUser && !hasSameIdentity(loaded.snapshot, current, this.settings.user);
+    // The proof comes first, so the load sees every logout that the proof would excuse.
+    const newProof = isLogin ? await this.#issueProof(this.#userOf(current)) : undefined;
+    const unchecked = isLogin || this.#hasSwitched ? undefined : await this.#loadPrevious(id);
+    const latest = unchecked ?? (await this.load(id, { userAgent }));
+    if (latest.session) return super.save(loaded, current, userAgent, latest);
+    // The user has left the session, and this stale write would bring them back.
+    if (loadedUser && loadedUser !== this.#userOf(latest.snapshot)) return undefined;
     // This writes there and then reads here, and an adoption does the reverse, so one of them sees the other.
-    const saved = await this.#savePrevious(id, current);
-    try {
-      const adopted = await super.load(id).catch(ignoreUnknown);
-      return adopted ? await super.save(loaded, current, userAgent, adopted) : saved;
-    } catch (error) {
-      // Instances with the old code would serve the copy that this stale write has left.
-      if (error instanceof SessionEndedError) await this.#previous.destroy(id);
-      throw error;
-    }
+    const saved = await this.#savePrevious({ id, snapshot: current, loginProof: newProof ?? loaded.loginProof });
+    const adopted = await this.#deleteIfEnded(id, super.load(id).catch(ignoreUnknown));
+    return adopted ? super.save(loaded, current, userAgent, adopted) : saved;
   }
 
   override touch(loaded: Stored, data: object): Promise<void> {
-    return loaded.session ? super.touch(loaded, data) : this.#previous.touch(loaded.id, data).catch(ignore);
+    return loaded.session ? super.touch(loaded, data) : this.#previous.touch(loaded, data).catch(ignore);
+  }
+
+  override async renew(planned: Renewal, generateId: () => string): Promise<Renewal | undefined> {
+    const { previous, principal, userAgent } = planned;
+    if (previous.session) return super.renew(planned, generateId);
+    let latest: Stored;
+    try {
+      latest = await this.load(previous.id, { userAgent });
+    } catch (error) {
+      // The other request's tombstone may still be replicating.
+      if (wasJustRenewed(error) || isUnknownId(error)) return this.#joinRenewal(planned, generateId());
+      // A login must work while the previous store is down.
+      if (error instanceof PreviousStoreError) return this.#renewPrevious(planned, generateId(), previous);
+      if (!isUnresolved(error)) ignoreEnded(error);
+      return planned;
+    }
+    if (this.#userOf(latest.snapshot) !== principal) return planned;
+    if (!latest.session) return this.#renewPrevious(planned, generateId(), latest);
+    return super.renew({ ...planned, previous: { ...previous, session: latest.session } }, generateId);
   }
 
   override async end(id: string, loaded: Stored | undefined, reason: string): Promise<string | undefined> {
     const deletion = this.#previous.destroy(id);
     const attempt = deletion.catch(ignore);
-    try {
-      // Only a session can have a tombstone, which keeps a stale save or a racing adoption from undoing the logout.
-      if (!loaded?.session) await this.#createAdopted(id, new Snapshot({}), undefined);
-    } catch (error) {
-      // If the ID is malformed, the namespace is full or a node is too old, the logout depends on the deletion.
-      if (error instanceof LimitExceededError || error instanceof InvalidRequestError) await deletion;
-      else if (!isUnresolved(error)) ignoreEnded(error);
+    if (loaded?.session) {
+      const causalToken = await super.end(id, loaded, reason);
+      if (!this.#hasSwitched) await attempt;
+      return causalToken;
     }
-    const causalToken = await super.end(id, loaded, reason);
+    const { causalToken, hasTombstone } = await this.#revokeUnadopted(id, reason);
+    const newIds = await readNewIds(this.#previous, id).catch(() => []);
+    for (const newId of newIds) await this.end(newId, undefined, reason);
     // Instances with the old code see only the deletion.
-    if (!loaded?.session) await (this.hasSwitched ? attempt : deletion);
-    else if (!this.hasSwitched) await attempt;
+    await (this.#hasSwitched && hasTombstone ? attempt : deletion);
     return causalToken;
   }
 
+  async #find(id: string, options: LoadOptions): Promise<Stored | undefined> {
+    // A read that touches reports an expired session like an unknown one. Only an adoption would notice that.
+    const touch = options.touch && this.#hasSwitched;
+    const known = await super.load(id, { ...options, touch }).catch(ignoreUnknown);
+    if (known) return options.touch && !touch ? super.load(id, { touch: true, causalToken: known.causalToken }) : known;
+    const found = await this.#loadPrevious(id);
+    if (!found) return undefined;
+    if (this.#hasSwitched) return this.#adopt(found, options.userAgent);
+    found.renewalProof = await checkAdmission(this.settings, found).catch((error: unknown) =>
+      this.#warnIfUncheckable(error),
+    );
+    return found;
+  }
+
+  /** Instances with the old code would serve the copy of an ended session, now or after a rollback. */
+  async #deleteIfEnded<Result>(id: string, operation: Promise<Result>): Promise<Result> {
+    try {
+      return await operation;
+    } catch (error) {
+      if (error instanceof SessionEndedError) await this.#previous.destroy(id).catch(ignore);
+      throw error;
+    }
+  }
+
+  #userOf(snapshot: Snapshot): string {
+    return identityOf(snapshot, this.settings.user).login?.principal ?? "";
+  }
+
+  #issueProof(principal: string): Promise<string | undefined> {
+    return this.settings.client.issueLoginProof(principal).catch((error: unknown) => this.#warnIfUncheckable(error));
+  }
+
+  #warnIfUncheckable(error: unknown): undefined {
+    if (!(error instanceof InvalidRequestError || error instanceof LimitExceededError)) throw error;
+    if (isUnsupported(error)) {
+      const message = "logouts miss the sessions in the previous store until you upgrade all Sojourn nodes";
+      this.#previous.report(message, Number.POSITIVE_INFINITY);
+    } else this.#reportUnadoptable(error);
+    return undefined;
+  }
+
+  /** Renews a session that stays in the previous store. `checked` is its latest load. */
+  async #renewPrevious(planned: Renewal, id: string, checked: Stored): Promise<Renewal> {
+    const { previous, userAgent } = planned;
+    const renewed = { id, snapshot: previous.snapshot, loginProof: checked.renewalProof ?? checked.loginProof };
+    // As after a rotation, the new ID has the old fields until the first save, so that a global logout can keep it.
+    await this.#previous
+      .set(renewed)
+      .then(() => noteNewId(this.#previous, previous.id, id))
+      .catch(ignore);
+    // This writes the note and then reads the tombstone, and a logout does the reverse, so one of them sees the other.
+    const { firstReason } = await this.#revokeUnadopted(previous.id, RENEWED_REASON);
+    await this.#previous.destroy(previous.id).catch(ignore);
+    if (firstReason !== RENEWED_REASON) return { ...planned, renewed };
+    const save = (_: string, snapshot: Snapshot): Promise<Stored | undefined> =>
+      this.save(renewed, snapshot, userAgent).catch((error: unknown) => {
+        if (!(error instanceof PreviousStoreError || isUnknownId(error))) throw error;
+        return this.#createAdopted({ ...renewed, snapshot }, userAgent);
+      });
+    return { ...planned, renewed, save };
+  }
+
+  /** Gives the second request of a double click its own ID, unless the first one's login has ended. */
+  async #joinRenewal(planned: Renewal, id: string): Promise<Renewal> {
+    const [firstId] = await readNewIds(this.#previous, planned.previous.id).catch(() => []);
+    const first = firstId === undefined ? undefined : await this.load(firstId).catch(ignoreEnded);
+    if (!first || this.#userOf(first.snapshot) !== planned.principal) return planned;
+    return this.#renewPrevious(planned, id, planned.previous);
+  }
+
+  /** Leaves a tombstone, which keeps a stale save or a racing adoption from undoing the logout. */
+  async #revokeUnadopted(id: string, reason: string): Promise<Revocation> {
+    const revocation = { hasTombstone: true, firstReason: reason };
+    try {
+      const revoked = await this.settings.client.revoke(id, { reason });
+      return { hasTombstone: true, firstReason: revoked.reason, causalToken: revoked.causalToken };
+    } catch (error) {
+      if (!isUnknownId(error)) ignoreEnded(error);
+      if (error instanceof SessionNotFoundError && !isUnknownId(error)) return revocation;
+    }
+    try {
+      // At older nodes, only a session can have a tombstone.
+      await this.#createAdopted({ id, snapshot: new Snapshot({}) }, undefined);
+    } catch (error) {
+      // The ID is malformed, the namespace is full or the node cannot adopt.
+      if (error instanceof LimitExceededError || error instanceof InvalidRequestError) revocation.hasTombstone = false;
+      else if (!isUnresolved(error)) ignoreEnded(error);
+    }
+    // This also ends a session that was adopted and then rotated.
+    return { ...revocation, causalToken: await super.end(id, undefined, reason) };
+  }
+
   async #loadPrevious(id: string): Promise<Stored | undefined> {
-    const original = await this.#previous.get(id);
-    if (!original) return undefined;
+    const found = await this.#previous.get(id);
+    if (!found) return undefined;
+    const { data: original, loginProof } = found;
     const fields = Object.entries(original).filter(([name]) => name === "cookie" || this.settings.isFieldName(name));
     try {
-      return { id, snapshot: new Snapshot(Object.fromEntries(fields)), original };
+      return { id, snapshot: new Snapshot(Object.fromEntries(fields)), original, loginProof };
     } catch (error) {
       throw this.#reportUnadoptable(error);
     }
   }
 
-  async #savePrevious(id: string, snapshot: Snapshot): Promise<Stored> {
+  async #savePrevious(stored: Stored): Promise<Stored> {
     try {
-      snapshot.principal(this.settings.user);
+      stored.snapshot.principal(this.settings.user);
     } catch (error) {
       // There is still time to set the user option.
       this.#reportUnadoptable(error);
     }
-    await this.#previous.set(id, snapshot);
-    return { id, snapshot };
+    await this.#previous.set(stored);
+    return stored;
   }
 
   async #adopt(found: Stored, userAgent: string | undefined): Promise<Stored> {
-    const adopted = await this.#createAdopted(found.id, found.snapshot, userAgent).catch((error: unknown) => {
+    const adopted = await this.#createAdopted(found, userAgent).catch((error: unknown) => {
       const isPermanent = [UsageError, InvalidRequestError, LimitExceededError].some((kind) => error instanceof kind);
       throw isPermanent ? this.#reportUnadoptable(error) : error;
     });
     const again = await this.#loadPrevious(found.id).catch(ignore);
     const caughtUp = again && (await this.#copyLateWrite(found, again.snapshot, userAgent));
-    if (again && this.hasSwitched) await this.#previous.destroy(found.id).catch(ignore);
+    if (again && this.#hasSwitched) await this.#previous.destroy(found.id).catch(ignore);
     return caughtUp ?? adopted;
   }
 
@@ -139,9 +261,9 @@ export class SwitchingRepository extends Repository {
     return super.load(found.id);
   }
 
-  async #createAdopted(id: string, snapshot: Snapshot, userAgent: string | undefined): Promise<Stored> {
+  async #createAdopted({ id, snapshot, loginProof }: Stored, userAgent: string | undefined): Promise<Stored> {
     try {
-      return await super.create(id, snapshot, userAgent, this.#previous.switchAtMs);
+      return await super.create(id, snapshot, userAgent, { switchedAtMs: this.#previous.switchAtMs, loginProof });
     } catch (error) {
       if (error instanceof SojournError && error.metadata.adoption_ended_at_ms) {
         const message = "the absolute timeout has passed since previous.switchAt, so no more sessions are adopted";
@@ -156,11 +278,4 @@ export class SwitchingRepository extends Repository {
     if (error instanceof SojournError) why = error instanceof UsageError ? error.message : error.reason;
     return this.#previous.report(`a session in the previous store cannot be adopted: ${why}`);
   }
-}
-
-/** An expired session is also reported as not found, but its ID is taken. */
-function ignoreUnknown(error: unknown): undefined {
-  if (error instanceof NotYetError) return undefined;
-  if (error instanceof SessionNotFoundError && !error.metadata.id_taken_until_ms) return undefined;
-  throw error;
 }

@@ -17,6 +17,10 @@ export const defaultUser: UserSelector = (fields) => {
   return key === undefined ? user : profile[key];
 };
 
+export function checkUserSelector(user: unknown): void {
+  if (typeof user !== "function") throw new UsageError("user must be a function that returns the user's ID");
+}
+
 /** An ID that cannot be read is an error, because global logout would silently miss that session. */
 export function toPrincipal(user: unknown): string | undefined {
   if (isNobody(user)) return undefined;
