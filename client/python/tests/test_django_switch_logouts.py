@@ -15,7 +15,7 @@ from switching import AFTER, BEFORE, USER, browser_with, instance, visit, write
 
 import sojourn
 from sojourn import django as engine
-from sojourn.django import SessionStore, _admission, _endings, _keys, get_client
+from sojourn.django import SessionStore, _endings, _keys, get_client
 
 LOGOUTS = {
     "global": lambda user, keys: engine.end_all_sessions(User(pk=user)),
@@ -100,15 +100,15 @@ def test_a_rollback_does_not_revive_a_rejected_adoption(user):
     assert Previous(key).load() == {}
 
 
-def test_a_logout_just_before_a_renewals_proof_interrupts_it(log_out, user):
+def test_a_logout_in_the_middle_of_a_renewal_interrupts_it(log_out, user):
     key = log_in(user)
-    issue_proof = _admission.issue_proof
+    create = Previous.create
 
-    def log_out_first(principal):
+    def log_out_first(store):
         log_out(user, [key])
-        return issue_proof(principal)
+        create(store)
 
-    with mock.patch.object(_admission, "issue_proof", log_out_first), pytest.raises(SessionInterrupted):
+    with mock.patch.object(Previous, "create", log_out_first), pytest.raises(SessionInterrupted):
         SessionStore(key).cycle_key()
     assert user not in [row.get_decoded().get(USER) for row in Previous.get_model_class().objects.all()]
 
@@ -160,6 +160,13 @@ def test_only_credentials_give_the_second_of_two_renewals_a_session(user):
     assert [user_of(session.session_key) for session in sessions] == [user, user, None]
 
 
+def test_a_tightened_policy_ends_a_session_in_the_previous_engine(user):
+    key = log_in(user)
+    get_client().set_policy(sojourn.Policy(idle_timeout=1, absolute_timeout=1, tighten_at_once=True))
+    eventually(lambda: user_of(key) is None)
+    assert not Previous().exists(key)
+
+
 def test_a_save_can_expire_the_session(user):
     key = log_in(user)
     visit(browser_with(key), ["set_expiry", -1])
@@ -185,8 +192,8 @@ def test_nodes_without_the_adoption_service(proxy, user, caplog):
         with pytest.raises(sojourn.SessionRevokedError):
             get_client().get(_keys.session_id(ended))
 
-        unknown_field = rejection(400, "invalid_argument", "INVALID_FIELD", "unknown field `loginProof`")
-        proxy.faults = [unsupported, None, unknown_field]
+        unknown_field = rejection(400, "invalid_argument", "INVALID_FIELD", "unknown field at line 1 column 205")
+        proxy.faults = [unknown_field, None, unknown_field]
         engine.end_all_sessions(User(pk=user), keep=SessionStore(key))
         assert len(engine.list_sessions(User(pk=user))) == 1
     assert caplog.text.count("upgrade the Sojourn nodes") == 1

@@ -42,10 +42,25 @@ def end_session(
 
 
 def end_all_sessions(
-    scope: Scope, principal: str, *, keep: str | None = None, wait: Wait | None = None, **options: Unpack[WriteOptions]
+    scope: Scope,
+    principal: str,
+    *,
+    keep: str | None = None,
+    keep_may_be_in_previous_store: bool = False,
+    wait: Wait | None = None,
+    **options: Unpack[WriteOptions],
 ) -> Call[Receipt]:
-    """Global logout: revokes all of a principal's sessions, except for the one with the ID `keep`."""
-    fields = {"principal": principal, "keepSessionId": keep, "wait": encode.wait(wait)}
+    """Global logout: revokes all of a principal's sessions, except for the one with the ID `keep`.
+
+    An unknown `keep` is an error, unless `keep_may_be_in_previous_store` is set during a switch from another store.
+    """
+    fields = {
+        "principal": principal,
+        "keepSessionId": keep,
+        # Older nodes reject the field even if it is false.
+        "keepMayBeInPreviousStore": keep_may_be_in_previous_store or None,
+        "wait": encode.wait(wait),
+    }
     return scope.write(f"{_SERVICE}/EndAllSessions", fields, decode.receipt, options, is_idempotent=False)
 
 

@@ -28,17 +28,17 @@ def issue_proof(user: str | None) -> str | None:
     return None if response is None else response["loginProof"]
 
 
-def is_supported() -> bool:
-    return issue_proof(None) is not None
+def check(session: PreviousRecord, serializer: type[Any]) -> str | None:
+    """Raises `SessionGoneError` if the session has ended.
 
-
-def check(session: PreviousRecord, serializer: type[Any]) -> bool:
-    """Raises `SessionRevokedError` if a logout covers the session. Returns false if the node is too old to check."""
+    Returns the proof for a renewal, which keeps the login's age, or `None` if the node is too old to check.
+    """
     claims = {name: session.fields[name] for name in _CLAIMS if name in session.fields}
     changes = encode.changes(None, increment=None, add_members=None, login=session.user, device="")
     changes["setAttributes"] = _fields.encode(claims, serializer)
     message = {"sessionId": _keys.session_id(session.key), "changes": changes, "loginProof": session.proof}
-    return _send("CheckPreviousSession", message) is not None
+    response = _send("CheckPreviousSession", message)
+    return None if response is None else response["renewalProof"]
 
 
 def _send(method: str, fields: Message) -> Message | None:

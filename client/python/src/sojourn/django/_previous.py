@@ -36,9 +36,6 @@ class PreviousEngineError(NotYetError):
     """The previous engine failed or timed out, so its sessions may be alive."""
 
 
-<<<<<<< HEAD
-class PreviousEngine:
-=======
 class PreviousRecord:
     """A session in the previous engine, as this request last read or wrote it."""
 
@@ -49,8 +46,7 @@ class PreviousRecord:
         self.proof = proof
 
 
-class PreviousEngine(ProcessLocal):
->>>>>>> 42f4dac6 (wip)
+class PreviousEngine:
     def __init__(self, store_class: type[Any], switch_at: datetime, timeout: float | None) -> None:
         self.store_class = store_class
         self.switch_at = switch_at

@@ -39,10 +39,15 @@ def issue_id(call: Call[Any]) -> Message:
     try:
         return get_client()._run(raw)
     except InvalidRequestError as error:
-        unknown = {name: None for name in ("shortId", "loginProof") if f"unknown field `{name}`" in str(error)}
-        if not unknown:
+        if not is_unknown_field(error):
             raise
-    return get_client()._run(replace(raw, message={**raw.message, **unknown}))
+    # No request has both fields.
+    return get_client()._run(replace(raw, message={**raw.message, "shortId": None, "loginProof": None}))
+
+
+def is_unknown_field(error: InvalidRequestError) -> bool:
+    """Returns whether the node is too old for a field. Not every release names it."""
+    return "unknown field" in str(error)
 
 
 def _send(method: str, session_id: str, fields: Message, options: CallOptions, effect: Effect) -> Message:

@@ -37,12 +37,12 @@ class Storage:
             raise SessionNotFoundError("the session has expired")
         return stored, fields
 
-    def create(self, fields: Fields) -> Stored:
+    def create(self, fields: Fields, renewal_proof: str | None = None) -> Stored:
         previous = get_options().previous
         if previous and previous.is_in_use:
             # A failing engine must not block a login.
             with contextlib.suppress(PreviousEngineError):
-                return previous.create(fields, _admission.issue_proof(_fields.user(fields)))
+                return previous.create(fields, renewal_proof or _admission.issue_proof(_fields.user(fields)))
         return self._records.create(fields)
 
     def save(self, stored: Stored, fields: Fields) -> Stored:
@@ -98,7 +98,8 @@ class Storage:
         return successor
 
     def _replace_previous(self, old: PreviousRecord, fields: Fields) -> Stored:
-        successor = self.create(fields)
+        renewal_proof = _admission.check(old, self._records.serializer) if _keeps_login(old, fields) else None
+        successor = self.create(fields, renewal_proof)
         try:
             self._switch(old).retire(old)
         except SessionGoneError:

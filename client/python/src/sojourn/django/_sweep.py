@@ -12,8 +12,8 @@ from django.core.exceptions import ImproperlyConfigured
 
 from ..errors import (
     InvalidRequestError,
+    SessionGoneError,
     SessionNotFoundError,
-    SessionRevokedError,
     SojournError,
     UnsupportedRequestError,
 )
@@ -64,9 +64,9 @@ def _sweep(
         return None
     if isinstance(result, SojournError) and not _endings.has_record(result):
         try:
-            if not _admission.check(session, previous.store_class().serializer):
+            if _admission.check(session, previous.store_class().serializer) is None:
                 raise UnsupportedRequestError("upgrade the Sojourn nodes before a sweep")
-        except SessionRevokedError:
+        except SessionGoneError:
             pass
         else:
             is_certain = isinstance(result, SessionNotFoundError) and "unasked_regions" not in result.metadata

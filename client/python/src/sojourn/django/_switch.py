@@ -58,16 +58,24 @@ class Switch:
             adopted = self._read_adopted(key)
             if not isinstance(adopted, _Absence):
                 return adopted
-            # A new key in the previous engine would escape the logouts in an unreachable region. A rotation cannot.
+            # A new key in the previous engine would escape a revocation in an unreachable region. A rotation cannot.
             must_adopt |= is_renewal and adopted is _Absence.IN_REACHABLE_REGIONS
             loaded = self._previous.load(key)
-            if loaded is None or _fields.have_expired(loaded.fields):
-                # A parallel request may have just moved the session.
-                return self._records.read(key)
-            if must_adopt or not self._previous.is_in_use:
-                return self._move(loaded)
-            _admission.check(loaded, self._records.serializer)
-            return loaded, copy.deepcopy(loaded.fields)
+            if loaded is not None and not _fields.have_expired(loaded.fields):
+                if must_adopt or not self._previous.is_in_use:
+                    return self._move(loaded)
+                _admission.check(loaded, self._records.serializer)
+                return loaded, copy.deepcopy(loaded.fields)
+        # A parallel request may have just moved the session.
+        return self._records.read(key)
+
+    def may_have(self, key: str, user: str) -> bool:
+        """Returns whether the previous engine has a session of this user under the key, or cannot rule that out."""
+        try:
+            loaded = self._previous.load(key)
+        except PreviousEngineError:
+            return True
+        return loaded is not None and loaded.user == user
 
     def locate(self, loaded: PreviousRecord, *, is_renewal: bool = False) -> Record | PreviousRecord:
         """Follows a session that may have ended, moved or become due to move since the request loaded it."""
@@ -95,7 +103,7 @@ class Switch:
     def retire(self, old: PreviousRecord) -> None:
         """Ends a session whose successor exists. Raises `SessionGoneError` if a logout came first."""
         if old.user is not None:
-            # This check follows the successor's login proof, so a logout cannot slip between the two.
+            # This check follows the creation of the successor, so a logout cannot slip between the two.
             self.find(old.key)
         if self.end(old.key, None, _endings.REPLACED) != _endings.REPLACED:
             raise SessionRevokedError("the session was revoked", reason="SESSION_REVOKED")
@@ -134,9 +142,8 @@ class Switch:
         """A rollback would otherwise revive a session that the site has rejected."""
         try:
             yield
-        except SessionGoneError as error:
-            if _endings.has_record(error):
-                self._previous.delete(key)
+        except SessionGoneError:
+            self._previous.delete(key)
             raise
 
     def _read_adopted(self, key: str) -> tuple[Record, Fields] | _Absence:
@@ -180,7 +187,7 @@ class Switch:
         record, fields = self._records.read(adopted.key)
         if _fields.user(latest) != record.user:
             _endings.end(record.id, record, _endings.REPLACED)
-            raise SessionRevokedError("the session now belongs to another user", reason="SESSION_REVOKED")
+            raise SessionGoneError("the session now belongs to another user")
         absent = object()
         for name in adopted.fields.keys() | latest.keys():
             # A field that has changed in Sojourn since the adoption is newer.

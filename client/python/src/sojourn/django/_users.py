@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 from typing import TYPE_CHECKING
 
 from asgiref.sync import sync_to_async
@@ -11,7 +12,7 @@ from django.contrib.sessions.exceptions import SessionInterrupted
 
 from ..errors import InvalidRequestError, SessionGoneError, SojournError, UnavailableError
 from ..models import ErasureReceipt, Receipt, SessionSummary, Wait
-from . import _admission, _keys
+from . import _keys, _requests
 from ._browser import Browser
 from ._records import Records
 from ._settings import get_client, get_options
@@ -42,15 +43,23 @@ def end_all_sessions(user: Model, *, keep: SessionBase | None = None, wait: Wait
         # A failed renewal must not prevent the logout.
         with contextlib.suppress(SojournError, SessionInterrupted):
             _renew_if_partitioned(keep)
-    kept_id = None
-    if keep is not None and keep.session_key is not None:
-        kept_id = _keys.session_id(keep.session_key)
-        switch = Switch.for_key(keep.session_key, Records(keep, Browser()))
-        if switch and not _admission.is_supported():
-            # An old node can keep only a session that it has.
-            with contextlib.suppress(SessionGoneError):
-                switch.find(keep.session_key, must_adopt=True)
-    return get_client().end_all_sessions(principal, keep=kept_id, wait=wait)
+    key = None if keep is None else keep.session_key
+    log_out = functools.partial(get_client().end_all_sessions, principal, keep=key and _keys.session_id(key), wait=wait)
+    if (
+        keep is not None
+        and key
+        and (switch := Switch.for_key(key, Records(keep, Browser())))
+        and switch.may_have(key, principal)
+    ):
+        try:
+            return log_out(keep_may_be_in_previous_store=True)
+        except InvalidRequestError as error:
+            if not _requests.is_unknown_field(error):
+                raise
+        # An old node can keep only a session that it has.
+        with contextlib.suppress(SessionGoneError):
+            switch.find(key, must_adopt=True)
+    return log_out()
 
 
 def _renew_if_partitioned(session: SessionStore) -> None:
