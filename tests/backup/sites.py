@@ -2,6 +2,7 @@
 
 import json
 from contextlib import ExitStack
+from itertools import cycle
 from pathlib import Path
 from typing import Any
 
@@ -59,15 +60,15 @@ class Sites(ExitStack):
         self.directory = directory
         self.started: list[Site] = []
 
-    def start(self, config: str = "", releases: tuple[Path, ...] = (), days_ahead: int | None = None) -> Site:
-        """Starts a cluster with one node of each release, or with one node of the build under test."""
+    def start(self, config: str = "", releases: tuple[Path, ...] = (), days_ahead: int | None = None, **regions: int) -> Site:
+        """Starts a cluster with one node of each release, or with one node of the build under test, in `eu`."""
         releases = releases or (self.binaries,)
         directory = self.directory / f"site-{len(self.started)}"
-        site = self.enter_context(Site(self.binaries, directory, eu=len(releases)))
+        site = self.enter_context(Site(self.binaries, directory, eu=len(releases), **regions))
         self.started.append(site)
-        site.configure("membership.partition_count = 4\n" + config)
+        site.configure("membership.partition_count = 4\n" + config, with_wan=bool(regions))
         cluster_key = (self.started[0].nodes[0].directory / "cluster.key").read_bytes()
-        for node, release in zip(site.nodes, releases, strict=True):
+        for node, release in zip(site.nodes, cycle(releases)):
             (node.directory / "cluster.key").write_bytes(cluster_key)
             if days_ahead is not None:
                 site.clock = Shim(directory / "clock")

@@ -129,3 +129,55 @@ def test_old_policy_ends_no_session_of_a_newer_backup(sites, tmp_path):
         site.restore(first)
         site.restore(second)
         assert api(site).get(session_id) == {}
+
+
+def test_earlier_cluster_changes_no_session_of_its_successor(sites, tmp_path):
+    reused = new_id()
+    with sites.start(CONFIG) as site:
+        site.cli("policy", "set", "shop", "--sessions-max", "1")
+        site.call("eu", "Create", adoptedSessionId=reused, changes=login("ada", card="ada"))
+        first = site.backup(tmp_path)["dir"]
+    with sites.start(CONFIG) as site:
+        site.call("eu", "Create", adoptedSessionId=reused)
+        sessions = [reused, site.log_in("bob"), site.log_in("bob")]
+        second = site.backup(tmp_path)["dir"]
+    for commands in [[tmp_path], [second, first]]:
+        with sites.start() as site:
+            for backups in commands:
+                site.restore(backups)
+            assert [api(site).get(it) for it in sessions] == [{}] * 3
+
+
+def test_restored_session_displaces_no_login(sites, tmp_path):
+    with sites.start() as lost, sites.start() as site:
+        for cluster in [lost, site]:
+            cluster.cli("policy", "set", "shop", "--sessions-max", "1", "--refuse")
+        old = lost.log_in("ada")
+        new = site.log_in("ada")
+        lost.backup(tmp_path)
+        site.restore(tmp_path)
+        assert [site.is_live(new), site.is_live(old)] == [True, False]
+
+
+def test_restore_during_a_partition_warns_and_tightens_no_policy(sites, tmp_path):
+    with sites.start() as site:
+        site.cli("policy", "set", "shop", "--sessions-max", "1")
+        site.backup(tmp_path)
+    with sites.start(us=1) as site:
+        us = Api(site, site.node_in("us"))
+        with site.wan.partitioned():
+            sessions = [us.call("Create", changes=login("ada"))["sessionId"] for _ in range(2)]
+            restore = ["restore", tmp_path, "--region", "eu"]
+            wait_until("the restore warns", lambda: "logins in region us" in site.fails(*restore, status=0))
+        site.settle()
+        assert [us.get(it) for it in sessions] == [{}, {}]
+
+
+def test_every_delete_of_an_absent_session_key_is_remembered(sites):
+    deletes = [["DEL"], ["GETDEL"], ["EXPIRE", 0], ["PEXPIREAT", 1], ["GETEX", "EXAT", 1]]
+    with sites.start() as site:
+        flushed = [f"sess:{new_id()}" for _ in deletes]
+        redis(site, *(("SET", key, SESSION) for key in flushed), ("FLUSHDB",))
+        for (command, *options), hidden in zip(deletes, flushed, strict=True):
+            for key, state in [(hidden, b"deleted"), (f"sess:{new_id()}", b"deleted"), ("plain", b"unknown")]:
+                assert redis(site, (command, key, *options), ("SOJOURN.INSPECT", key))[1][0] == state, command

@@ -117,12 +117,17 @@ impl Import<'_> {
                 records,
                 ..ExportChunk::default()
             };
-            let is_in_use =
-                self.live_sessions.as_ref().and_then(|it| it.get(namespace)).is_some_and(|count| *count > 0);
+            // A later cluster's sessions were not created under this file's policy.
+            let is_in_use = header.lineage != files[0].header.lineage
+                || self
+                    .live_sessions
+                    .as_ref()
+                    .and_then(|it| it.get(namespace))
+                    .is_some_and(|count| *count > 0);
             let counts = self.client.import_chunk(namespace, chunk, is_in_use).await?;
             if counts.policies_not_tightened > 0 {
                 self.output.print_note(format!(
-                    "warning: namespace {namespace} already has sessions or a newer policy, so the backup's session limit \
+                    "warning: namespace {namespace} may have newer sessions or a newer policy, so the backup's session limit \
                      or retroactive timeouts were not restored. To apply them, run `sojourn policy set`"
                 ));
             }

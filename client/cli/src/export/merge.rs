@@ -62,7 +62,7 @@ impl<'a> MergingReader<'a> {
 
     pub(super) fn next_key(&mut self) -> Result<Option<MergedKey>, CliError> {
         let Some(((is_session, _), versions)) = self.heads.pop_first() else { return Ok(None) };
-        let mut merged = MergedVersions::default();
+        let mut merged = MergedVersions::new(is_session);
         for (&file, record) in &versions {
             merged.add(file, decode(self.files[file], record)?);
             self.advance(file)?;

@@ -81,6 +81,8 @@ fn run(
     let (mut stores, binding) = connect(source, urls, args)?;
     if source == Side::Sojourn {
         check_prefix_is_listed(&mut stores[Side::Sojourn], &args.prefix, output)?;
+    } else {
+        warn_if_node_ignores_logouts(&mut stores[Side::Sojourn], output)?;
     }
     let state_path = args.state.clone().map_or_else(|| binding.default_path(), Ok)?;
     let report_path = with_suffix(&state_path, ".report");
@@ -192,6 +194,17 @@ fn check_prefix_is_listed(sojourn: &mut Store, prefix: &str, output: &Output) ->
              prefix before it was listed are exported only if the state file or Redis knows them"
         ));
         output.print_json_line(&json!({ "unlisted": unnamed }));
+    }
+    Ok(())
+}
+
+fn warn_if_node_ignores_logouts(sojourn: &mut Store, output: &Output) -> MigrationResult<()> {
+    let info: String = sojourn.deployment.query_master("INFO", redis::cmd("INFO").arg("server"))?;
+    if !info.contains("sojourn_imports_keep_logouts:1") {
+        output.print_note(
+            "warning: this node's release imports sessions as new logins, which undoes global logouts and erasures; \
+             upgrade all nodes first",
+        );
     }
     Ok(())
 }

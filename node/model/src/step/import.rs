@@ -4,7 +4,7 @@
 use super::error::SessionCommandError;
 use super::{StepContext, StepOutput};
 use crate::command::Reply;
-use crate::session::versions::is_revoked_by_id;
+use crate::session::versions::{are_unrelated, is_revoked_by_id};
 use crate::session::{Session, SessionState, SessionValidity};
 use crate::validate::limits::check_entry_counts;
 use crate::validate::replicated::{LocallyAssignedWriteIds, check_no_forged_local_writes, newest_hlc};
@@ -50,6 +50,9 @@ pub(super) fn import_session(
             != imported.birth.created.origin.is_from_another_cluster()
             && !(is_tombstone && state.birth.created.hlc == imported.birth.created.hlc) =>
         {
+            return Err(SessionCommandError::AlreadyExists);
+        }
+        _ if imported.birth.created.origin.is_from_another_cluster() && are_unrelated(&state, &imported) => {
             return Err(SessionCommandError::AlreadyExists);
         }
         SessionValidity::Live | SessionValidity::Expired | SessionValidity::Partial => {}

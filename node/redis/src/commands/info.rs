@@ -80,6 +80,7 @@ impl ClientContext {
                 fields.add_field("redis_mode", "standalone");
                 fields.add_field("server_name", "sojourn");
                 fields.add_field("sojourn_version", env!("CARGO_PKG_VERSION"));
+                fields.add_field("sojourn_imports_keep_logouts", 1);
                 fields.add_field("uptime_in_seconds", uptime);
                 fields.add_field("uptime_in_days", uptime / 86_400);
             }

@@ -50,14 +50,14 @@ fn run_expire_command<'t>(
         Some(old_ms) => nx || gt && at_ms <= old_ms || lt && at_ms >= old_ms,
         None => xx || gt,
     };
+    // Like `DEL`, this also applies to a key that has not arrived yet.
+    if at_ms <= now_ms && !is_excluded {
+        return Ok(key.delete().into());
+    }
     if !key.exists() || is_excluded {
         return Ok(false.into());
     }
-    if at_ms <= now_ms {
-        key.delete();
-    } else {
-        key.set_expiry(Some(at_ms));
-    }
+    key.set_expiry(Some(at_ms));
     Ok(true.into())
 }
 

@@ -75,7 +75,13 @@ pub(super) fn getex<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCom
     let options = SetCommandOptions::parse(&args[2..], false)?;
     let now_ms = keys.now_ms();
     let key = keys.key_mut(args[1]);
-    let Some(value) = key.as_string()? else { return Ok(Reply::Nil.into()) };
+    let Some(value) = key.as_string()? else {
+        // Like `DEL`, a time in the past also applies to a key that has not arrived yet.
+        if matches!(options.expiry_ms(now_ms, "getex"), Ok(Some(at_ms)) if at_ms <= now_ms) {
+            key.delete();
+        }
+        return Ok(Reply::Nil.into());
+    };
     let value = bulk_or_nil(Some(value));
     match options.expiry_ms(now_ms, "getex")? {
         Some(at_ms) if at_ms <= now_ms => drop(key.delete()),

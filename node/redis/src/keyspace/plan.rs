@@ -187,7 +187,7 @@ impl WritePlanner<'_> {
     /// bring the key.
     fn may_arrive_later(&self, key: &KeyInTransaction<'_>) -> bool {
         key.request_context.keys_may_exist_on_other_nodes
-            || key.stored_state.status == RedisKeyStatus::NoRecord
+            || matches!(key.stored_state.status, RedisKeyStatus::NoRecord | RedisKeyStatus::Expired)
                 && !key.exists()
                 && self.key_rules.prefixes.may_have_logout_rule(key.name)
     }

@@ -154,7 +154,12 @@ impl RequestCoordinator {
                 Ok(is_presented_id_replaced) => is_presented_id_replaced,
                 Err(denial) => return Ok(Err(denial)),
             };
-        let session = CheckedSession { view, key, auth: auth.as_ref(), presented_id: access.presented_id() };
+        let session = CheckedSession {
+            view,
+            key,
+            auth: auth.as_ref(),
+            presented_id: access.presented_id().filter(|id| *id != ANY_ID),
+        };
         if let Some(ending) = self.try_find_logout(session, effective, now_ms, loaded)? {
             return ending.try_report(key, view, loaded).map(Err);
         }

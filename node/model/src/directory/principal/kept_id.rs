@@ -11,7 +11,7 @@ use crate::session::epoch::includes_all_writes;
 use crate::session::rotation::REPLACED_IDS_MAX;
 use crate::session::{
     AuthState, DecodeError, DecodeLimits, Key, Register, RegisterWrite, Rotation, SessionIdSecretHash,
-    SessionView, VersionVector,
+    SessionIdStatus, SessionView, VersionVector,
 };
 
 #[doc(hidden)]
@@ -24,30 +24,38 @@ impl Principal {
         id: SessionIdSecretHash,
     ) {
         let exemptions = logout.change_sets.iter_mut().find(|it| *it.name == *LOGOUT_EXEMPTIONS_SET_NAME);
-        // Every ID descends from the first one.
-        if let Some(exemptions) = exemptions.filter(|_| id != SessionIdSecretHash::FOR_UNROTATED_ID) {
+        if let Some(exemptions) = exemptions {
             exemptions.add.push(encode_key_with_suffix(key, [logout_id, id.0].as_flattened()));
         }
     }
 
-    /// Unstable. Returns whether a logout has kept the session `key`, but only for another ID than `presented`.
+    /// Unstable. Returns whether a logout has kept the session `key`, but only for another ID than `presented`. Without
+    /// one, returns whether it has kept none of the IDs that the session still accepts.
     pub fn has_kept_another_id(
         &self,
         key: Key,
         session: &SessionView<'_>,
-        presented: SessionIdSecretHash,
+        presented: Option<SessionIdSecretHash>,
         seen_logouts: &VersionVector,
+        now_ms: u64,
     ) -> Result<bool, DecodeError> {
         let exemptions = self.logout_exemptions.range((key, Bytes::new())..).take_while(|(it, _)| *it == key);
         for (logout_id, kept) in exemptions.filter_map(|(_, suffix)| suffix.split_last_chunk()) {
             let kept = SessionIdSecretHash(*kept);
             let Some(logout) = self.global_logouts_by_id.get(logout_id) else { continue };
-            if kept == presented || includes_all_writes(seen_logouts, logout) {
+            if Some(kept) == presented || includes_all_writes(seen_logouts, logout) {
                 continue;
             }
             let logins = SessionView::open(session.record(), &DecodeLimits::default())?.logins()?;
             let exemption = Exemption { kept, logout, ids: session.rotations(), logins: &logins };
-            if !exemption.covers(presented) {
+            let is_usable =
+                |id| session.check_id(&id, now_ms) != SessionIdStatus::Replaced && exemption.covers(id);
+            let is_kept = match presented {
+                Some(id) => exemption.covers(id),
+                // An unknown ID counts as usable, because its rotation may not have arrived yet.
+                None => is_usable(kept) || exemption.rotations().any(|(_, it)| is_usable(it.secret)),
+            };
+            if !is_kept {
                 return Ok(true);
             }
         }
@@ -66,24 +74,22 @@ impl Exemption<'_> {
     fn covers(&self, presented: SessionIdSecretHash) -> bool {
         let mut issuers = self.rotations().filter(|(_, it)| it.secret == presented).peekable();
         // An ID without its own rotation is in a grace period, which ends by itself.
-        issuers.peek().is_none()
+        presented == self.kept
+            || issuers.peek().is_none()
             || issuers.any(|(write, rotation)| self.descends_from_kept_id(write, rotation))
     }
 
     fn descends_from_kept_id(&self, write: &RegisterWrite<Rotation>, rotation: &Rotation) -> bool {
-        let parent = rotation.replaced.iter().find(|it| it.secret != rotation.secret);
-        if parent.is_some_and(|it| it.secret == self.kept) {
-            return true;
-        }
         let may_have_forgotten = rotation.replaced.len() == REPLACED_IDS_MAX
             && !self.rotations().any(|(_, it)| self.lists_kept_id(it));
-        // A rotation also lists the rivals that it has superseded. A node with the logout would have rejected the rival,
-        // so that happens only in a login that has missed the logout.
+        // A login that is concurrent with the logout loses, as it would in a new session.
         (self.lists_kept_id(rotation) || may_have_forgotten) && !self.is_login_that_missed_logout(write)
     }
 
     fn lists_kept_id(&self, rotation: &Rotation) -> bool {
-        rotation.secret == self.kept || rotation.replaced.iter().any(|it| it.secret == self.kept)
+        // Every ID descends from the first one.
+        [rotation.secret, SessionIdSecretHash::FOR_UNROTATED_ID].contains(&self.kept)
+            || rotation.replaced.iter().any(|it| it.secret == self.kept)
     }
 
     fn is_login_that_missed_logout(&self, rotation: &RegisterWrite<Rotation>) -> bool {

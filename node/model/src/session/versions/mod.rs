@@ -9,6 +9,7 @@
 mod tests;
 
 use super::{RedisKeyGeneration, Session};
+use crate::directory::admission::{CREATOR_OF_UNKNOWN_AGE, PREVIOUS_STORE};
 
 /// The stored code of the logout rule `never`.
 pub const NEVER_RULE_CODE: u8 = 3;
@@ -34,6 +35,9 @@ impl Version {
         if own.redis_key_generation == RedisKeyGeneration::NONE {
             // An adopted ID can be used again once its record is gone.
             return is_revoked_by_id(&self.state, &other.state)
+                || self.lineage != other.lineage
+                    && own.created > others.created
+                    && are_unrelated(&self.state, &other.state)
                 || others.redis_key_generation == RedisKeyGeneration::NONE
                     && other.state.retained_until_ms() <= own.created.wall_ms();
         }
@@ -50,17 +54,25 @@ impl Version {
 }
 
 /// The merge of a record's versions.
-#[derive(Default)]
 pub struct MergedVersions {
+    is_session: bool,
     merged: Option<Version>,
     needed: Vec<usize>,
 }
 
 impl MergedVersions {
+    /// Versions of a record in the global partition, which is no session, always describe the same user or namespace.
+    #[must_use]
+    pub fn new(is_session: bool) -> Self {
+        Self { is_session, merged: None, needed: Vec::new() }
+    }
+
     /// Adds the version that the caller knows by `index`. Of equal versions, only the first is needed.
     pub fn add(&mut self, index: usize, version: Version) {
-        if let Some(merged) = self.merged.as_mut().filter(|merged| !version.replaces(merged)) {
-            if merged.replaces(&version) {
+        if let Some(merged) =
+            self.merged.as_mut().filter(|merged| !(self.is_session && version.replaces(merged)))
+        {
+            if self.is_session && merged.replaces(&version) {
                 return;
             }
             let before = merged.state.clone();
@@ -72,7 +84,8 @@ impl MergedVersions {
                 return self.needed.push(index);
             }
         }
-        *self = Self { merged: Some(version), needed: vec![index] };
+        self.merged = Some(version);
+        self.needed = vec![index];
     }
 
     /// Returns the versions that together have the effect of all.
@@ -101,6 +114,17 @@ pub(crate) fn is_revoked_by_id(tombstone: &Session, key: &Session) -> bool {
         && tombstone.birth.redis_key_generation == RedisKeyGeneration::NONE
         && key.birth.redis_key_generation != RedisKeyGeneration::NONE
         && key.birth.created < tombstone.birth.created
+}
+
+/// Returns whether two live sessions were created independently under one ID. Merging those of two clusters would give one
+/// the other's user. An adoption continues the session that has its ID.
+pub(crate) fn are_unrelated(first: &Session, second: &Session) -> bool {
+    first.birth.created != second.birth.created
+        && [first, second].iter().all(|it| {
+            it.body().is_some()
+                && it.birth.redis_key_generation == RedisKeyGeneration::NONE
+                && ![PREVIOUS_STORE, CREATOR_OF_UNKNOWN_AGE].contains(&it.birth.created.origin)
+        })
 }
 
 fn is_stale_write(later: &Session, earlier: &Session) -> bool {

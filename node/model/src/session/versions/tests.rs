@@ -35,7 +35,7 @@ fn revoked(state: &Session) -> Session {
 }
 
 fn merge<'a>(versions: impl IntoIterator<Item = (&'a Session, u8)>) -> MergedVersions {
-    let mut merged = MergedVersions::default();
+    let mut merged = MergedVersions::new(true);
     for (index, (state, lineage)) in versions.into_iter().enumerate() {
         merged.add(index, Version::new(state.clone(), [lineage; 16]).unwrap());
     }
@@ -52,6 +52,7 @@ fn one_version_wins_in_either_order() {
         ("logout before the restore", revoked(&session(NOW_MS + 5)), session(NOW_MS), 2),
         ("Revoke of an absent key", revoked(&session(later_ms)), old_key.clone(), 2),
         ("reused ID", session(later_ms), revoked(&session(NOW_MS)), 1),
+        ("ID that two clusters used", session(NOW_MS + 5), session(NOW_MS), 2),
         ("reused key", redis_key(later_ms, 1), revoked(&old_key), 2),
         ("stale write", revoked(&old_key), redis_key(later_ms, NEVER_RULE_CODE), 2),
     ];

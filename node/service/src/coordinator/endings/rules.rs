@@ -1,5 +1,6 @@
 //! Finds the logout, limit or policy that has ended a session whose record is still live.
 
+use sojourn_model::directory::SessionEndCause;
 use sojourn_model::directory::admission::earliest_creation_ms;
 use sojourn_model::directory::period::PRINCIPAL_RECORD_TIME_BUCKET_MS;
 use sojourn_model::session::retention::UNLIMITED_TIMEOUT_MS;
@@ -98,13 +99,12 @@ impl RequestCoordinator {
         let locator = records.principal_record_locator(view.namespace(), auth.principal);
         let seen = &auth.seen_global_logouts;
         let ending = records.try_find_logout(locator, now_ms, loaded, |logouts| {
-            Ok(match (logouts.end_cause_from_logouts_seen_at_login(&key, seen, 0, now_ms), presented_id) {
-                (Some(cause), _) => Some(Ending::Principal(cause)),
-                (None, Some(id)) => {
-                    logouts.has_kept_another_id(key, view, id, seen)?.then_some(Ending::AnotherIdWasKept)
-                }
-                (None, None) => None,
-            })
+            if let Some(cause) = logouts.end_cause_from_logouts_seen_at_login(&key, seen, 0, now_ms) {
+                return Ok(Some(Ending::Principal(cause)));
+            }
+            let ending = presented_id
+                .map_or(Ending::Principal(SessionEndCause::Everywhere), |_| Ending::AnotherIdWasKept);
+            Ok(logouts.has_kept_another_id(key, view, presented_id, seen, now_ms)?.then_some(ending))
         })?;
         match ending {
             Some(ending) => Ok(Some(ending)),

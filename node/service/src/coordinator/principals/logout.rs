@@ -18,6 +18,7 @@ use super::list::EntryState;
 use super::{PrincipalDataToLoad, PrincipalName, SessionListEntryId};
 use crate::coordinator::endings::GLOBAL_LOGOUT_REASON;
 use crate::coordinator::receipt::RegionsToConfirmRevocation;
+use crate::coordinator::validity::ANY_ID;
 use crate::coordinator::{
     Deadline, DenialReason, LiveSession, RequestCoordinator, RequestedSession, ResolvedWriteOptions,
     RevocationReceipt, RevocationWaitOptions, TokenSubject, WriteOptions, check_revocation_reason,
@@ -168,7 +169,8 @@ impl RequestCoordinator {
         wait: RevocationWaitOptions,
         deadline: Deadline,
     ) -> Result<RevocationReceipt, Failure> {
-        let kept = exempt_session.map(|key| self.session_target_from_key(key));
+        let kept =
+            exempt_session.map(|key| RequestedSession { shown: ANY_ID, ..self.session_target_from_key(key) });
         Ok(self.log_out_principal(name, kept, options, wait, deadline).await?.receipt)
     }
 
@@ -199,7 +201,7 @@ impl RequestCoordinator {
         };
         let logout_id = self.env.rng.with(|rng| rng.random());
         let mut changes = known.add_global_logout(logout_id, exempt_session.as_ref(), replaces_earlier);
-        if let Some(kept) = kept {
+        if let Some(kept) = kept.filter(|it| it.shown != ANY_ID) {
             Principal::limit_exemption_to_id(&mut changes, logout_id, &kept.key, kept.shown);
         }
         let changes = Principal::with_principal_name(changes, name.principal);

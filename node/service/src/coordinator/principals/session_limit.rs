@@ -62,6 +62,8 @@ impl RequestCoordinator {
         // When a partition heals, a list can arrive before its sessions, so a missing record proves nothing.
         // A restore, however, omits the sessions that have expired since the backup.
         let restored = self.load_restored_sessions(name).await?;
+        // A restore must not displace a login that this cluster has accepted.
+        listed.sort_by_key(|entry| restored.contains(&entry.key));
         let is_inactive = |key, state: &EntryState| match state {
             EntryState::Missing | EntryState::InFlight => restored.contains(&key),
             state => matches!(state, EntryState::Idle(_)),
