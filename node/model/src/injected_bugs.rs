@@ -163,6 +163,9 @@ injected_bugs! {
         // The change feed.
         FeedBeginsTooLate "feed-begins-too-late" "A change feed that resumes from a cursor skips one write (I25).",
         FeedTellsTwice "feed-tells-twice" "The change feed emits an incoming entry that it has already read from the log (I25).",
+        // Adoption and restores.
+        AdoptionMissesNamespaceLogout "adoption-misses-namespace-logout" "A session without a login proof counts as created at the switch, so it escapes an earlier namespace logout (G2).",
+        RestoreSparesAdoptedSessions "restore-spares-adopted-sessions" "A restore takes an adoption for a new login, and exempts it from the backup's global logouts (G2).",
     }
 }
 

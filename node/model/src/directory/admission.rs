@@ -40,7 +40,11 @@ pub struct LoginEvidence {
 #[must_use]
 pub fn earliest_creation_ms(session: &SessionView<'_>) -> u64 {
     let created = session.created();
-    if created.origin == CREATOR_OF_UNKNOWN_AGE { 0 } else { created.wall_ms() }
+    if created.origin == CREATOR_OF_UNKNOWN_AGE && !crate::injected_bug!(AdoptionMissesNamespaceLogout) {
+        0
+    } else {
+        created.wall_ms()
+    }
 }
 
 /// Returns the earliest possible time of a login that was listed at `listed_ms`. Adoptions, imports and renewals list
@@ -53,6 +57,7 @@ pub fn earliest_login_ms(session: &SessionView<'_>, listed_ms: u64) -> Result<u6
             0 => session.created().wall_ms(),
             login_ms => login_ms,
         },
+        _ if crate::injected_bug!(RestoreSparesAdoptedSessions) => listed_ms,
         _ if login.dot.origin == PREVIOUS_STORE => login.timestamp().wall_ms(),
         _ if is_first_user && login.seen.get(&PREVIOUS_STORE) > 0 => earliest_creation_ms(session),
         _ => listed_ms,
