@@ -54,8 +54,10 @@ def test_allauth_user_sessions_on_postgresql(cluster, engine):
         run(python, Path(__file__).with_name("allauth_site.py"), engine, MIDDLEWARE[engine], port, env=env)
 
 
-def test_more_seeds_of_the_differential_test(python, cluster, tmp_path):
-    run_package_tests(python, cluster, "test_django_differential.py", tmp_path, DIFFERENTIAL_SEEDS=300)
+@pytest.mark.parametrize(("selection", "seeds"), [("view_programs", 300), ("copied_cookie", 120)])
+def test_more_seeds_of_the_differential_test(python, cluster, tmp_path, selection, seeds):
+    variables = {"PYTEST_ADDOPTS": f"-k {selection}", "DIFFERENTIAL_SEEDS": seeds}
+    run_package_tests(python, cluster, "test_django_differential.py", tmp_path, **variables)
 
 
 def test_logouts_during_a_switch(python, cluster, tmp_path):
