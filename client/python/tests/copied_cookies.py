@@ -87,7 +87,7 @@ class Pair:
         session = request.session
         match action:
             case "login":
-                auth.login(request, User(pk=user))
+                auth.login(request, User(pk=int(user)))
             case "assign":
                 session.cycle_key()
                 session.update({"note": user, auth.HASH_SESSION_KEY: User().get_session_auth_hash()})

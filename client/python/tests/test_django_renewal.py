@@ -111,7 +111,7 @@ def test_each_response_to_a_double_click_has_its_own_working_cookie(browser, nod
     views = [
         lambda user: [["change_password"]],
         lambda user: [["achange_password"]],
-        lambda user: [["login", user], ["cycle"]],
+        lambda user: [["login", int(user)], ["cycle"]],
         lambda user: [["cycle"], ["set", USER, user]],
         lambda user: [["cycle"], ["set", USER, f"{user}0"]],
     ]
