@@ -8,8 +8,9 @@ use sojourn_model::directory::Principal;
 use sojourn_model::directory::admission::earliest_login_ms;
 use sojourn_model::directory::decision::Decision;
 use sojourn_model::directory::erasure::{Erasure, last_logout_ms, read_list_keys};
-use sojourn_model::directory::policy::imported::withhold_tightening;
+use sojourn_model::directory::policy::imported::{may_end_existing_sessions, withhold_tightening};
 use sojourn_model::session::{Key, Session, SessionLimits, SessionView};
+use sojourn_replication::Consistency;
 use sojourn_storage::engine::CommittedWrite;
 
 use super::PrincipalName;
@@ -59,13 +60,18 @@ impl RequestCoordinator {
         key: Key,
         imported: &mut Session,
         is_namespace_in_use: bool,
+        deadline: Deadline,
     ) -> Result<bool, Failure> {
         let namespace = &*imported.birth.namespace;
         if key != self.principals_and_policies.policy_key(namespace) {
             return Ok(false);
         }
-        // This node's count misses the sessions of other nodes.
-        let has_sessions = is_namespace_in_use || self.engine.namespace_usage(namespace).sessions > 0;
+        let wait = deadline.remaining_wait_time(&*self.env.clock) / 4;
+        // Neither count includes the sessions that only unreachable nodes have.
+        let has_sessions = is_namespace_in_use
+            || self.engine.namespace_usage(namespace).sessions > 0
+            || may_end_existing_sessions(imported)
+                && self.fetch_and_merge_states(key, Consistency::All, wait).await.is_err();
         let local = self.load_global_record(key).await?;
         Ok(withhold_tightening(imported, local.as_ref(), has_sessions))
     }

@@ -4,12 +4,11 @@ use sojourn_base::status::{Failure, REVOKE_REASON_METADATA_KEY, REVOKE_REASON_NA
 use sojourn_model::command::Command;
 use sojourn_model::session::versions::NEVER_RULE_CODE;
 use sojourn_model::session::{
-    Key, LiveSessionBody, Partition, RedisKeyGeneration, Session, SessionIdSecretHash, SessionState,
-    SessionValidity, SessionView,
+    Key, LiveSessionBody, RedisKeyGeneration, Session, SessionIdSecretHash, SessionState, SessionValidity,
+    SessionView,
 };
 use sojourn_model::step::WriteFormat;
 use sojourn_proto::export::v1 as pb;
-use sojourn_replication::RemoteSessionLookupClient;
 use sojourn_storage::engine::CommittedWrite;
 
 use super::tag::RecordAuthenticator;
@@ -114,7 +113,8 @@ impl SessionRequestService {
             let withhold = self.coordinator.withhold_imported_tightening(
                 key,
                 &mut session,
-                request.namespace_in_use || self.has_unreachable_region(target.partition),
+                request.namespace_in_use,
+                deadline,
             );
             response.policies_not_tightened += u64::from(withhold.await?);
             self.coordinator.import_global_record(key, session, is_foreign, deadline).await
@@ -148,15 +148,6 @@ impl SessionRequestService {
             },
         }
         Ok(())
-    }
-
-    fn has_unreachable_region(&self, partition: Partition) -> bool {
-        let router = &self.coordinator.router;
-        let reachable = RemoteSessionLookupClient::round_trips(&*self.replication);
-        let membership = router.membership();
-        membership.layout.replicas_for_reads(partition).into_iter().flatten().any(|(_, replicas)| {
-            !replicas.iter().any(|it| *it == router.local_replica() || reachable.contains_key(it))
-        })
     }
 
     async fn import_session(
