@@ -3,7 +3,9 @@
 
 use std::path::Path;
 
-use sojourn_sim::plan::{PLAN_VERSION, Plan, SimulationDetailLevel, generate_simulation_plan};
+use sojourn_sim::plan::{
+    PLAN_VERSION, PLAN_VERSION_WITHOUT_ADMISSION, Plan, SimulationDetailLevel, generate_simulation_plan,
+};
 use sojourn_sim::{plan_validation, scenarios};
 
 use super::args::{self, PlanArgs};
@@ -12,7 +14,10 @@ use super::error::CliError;
 /// Returns the simulation plan that the arguments select. It is read from the `--plan` file, or else
 /// generated from the seed.
 pub(crate) fn plan_from_args(args: &PlanArgs) -> Result<Plan, CliError> {
-    ensure_plan_version_matches(args.plan_version.unwrap_or(PLAN_VERSION), "the seed is for")?;
+    let version = args.plan_version.unwrap_or(PLAN_VERSION);
+    if version != PLAN_VERSION_WITHOUT_ADMISSION {
+        ensure_plan_version_matches(version, "the seed is for")?;
+    }
     if let Some(path) = &args.plan {
         let plan = load_plan_file(path)?;
         let level = args.level.map_or(plan.level, SimulationDetailLevel::from);
@@ -24,6 +29,7 @@ pub(crate) fn plan_from_args(args: &PlanArgs) -> Result<Plan, CliError> {
         choose_core_or_full_simulation(args.level, scenario),
         scenario,
     )
+    .map(|plan| Plan { version, ..plan })
 }
 
 /// Decides whether to simulate only the core logic or whole nodes. Uses the `--level` flag if it is given,
@@ -80,7 +86,7 @@ fn ensure_plan_version_matches(version: u32, message_prefix: &str) -> Result<(),
 pub(crate) fn replay_command_for_args(args: &PlanArgs, plan: &Plan) -> String {
     match &args.plan {
         Some(path) => format_replay_command_for_file(path, args.level.map(SimulationDetailLevel::from)),
-        None => replay_command_for_seed(plan.seed, plan.level, args.scenario.as_deref()),
+        None => replay_command_for_seed(plan.seed, plan.level, args.scenario.as_deref(), plan.version),
     }
 }
 
@@ -96,19 +102,23 @@ pub(crate) fn replay_command_for_seed(
     seed: u64,
     level: SimulationDetailLevel,
     scenario: Option<&str>,
+    version: u32,
 ) -> String {
     let level = level.name();
     let scenario = scenario.map(|name| format!(" --scenario {name}")).unwrap_or_default();
-    format!("sojourn-sim replay {seed} --level {level}{scenario} --plan-version {PLAN_VERSION}")
+    format!("sojourn-sim replay {seed} --level {level}{scenario} --plan-version {version}")
 }
 
 #[cfg(test)]
 mod tests {
+    use sojourn_sim::plan::has_admission_workload;
+
     use super::*;
 
     #[test]
     fn replay_command_includes_level_scenario_and_plan_version() {
-        let command = replay_command_for_seed(7, SimulationDetailLevel::FullStack, Some("disk-full"));
+        let command =
+            replay_command_for_seed(7, SimulationDetailLevel::FullStack, Some("disk-full"), PLAN_VERSION);
         assert_eq!(
             command,
             format!("sojourn-sim replay 7 --level full --scenario disk-full --plan-version {PLAN_VERSION}")
@@ -126,6 +136,16 @@ mod tests {
     }
 
     #[test]
+    fn version_6_generates_the_same_plan_without_admission() {
+        let current = plan_from_args(&parse_args(&["3", "--level", "full"])).unwrap();
+        let args = parse_args(&["3", "--level", "full", "--plan-version", "6"]);
+        let earlier = plan_from_args(&args).unwrap();
+        assert!(has_admission_workload(&current) && !has_admission_workload(&earlier));
+        assert!(replay_command_for_args(&args, &earlier).ends_with("--plan-version 6"));
+        assert_eq!(earlier, Plan { version: 6, ..current });
+    }
+
+    #[test]
     fn replay_command_matches_original_arguments() {
         let replay_for = |words: &[&str]| {
             let args = parse_args(words);
@@ -136,11 +156,19 @@ mod tests {
             )
         };
         let command = replay_for(&["3", "--scenario", "disk-full"]);
-        assert_eq!(command, replay_command_for_seed(3, SimulationDetailLevel::Core, Some("disk-full")));
+        assert_eq!(
+            command,
+            replay_command_for_seed(3, SimulationDetailLevel::Core, Some("disk-full"), PLAN_VERSION)
+        );
         let command = replay_for(&["3", "--scenario", "raft-of-a-lost-disk"]);
         assert_eq!(
             command,
-            replay_command_for_seed(3, SimulationDetailLevel::FullStack, Some("raft-of-a-lost-disk")),
+            replay_command_for_seed(
+                3,
+                SimulationDetailLevel::FullStack,
+                Some("raft-of-a-lost-disk"),
+                PLAN_VERSION
+            ),
             "the replay must use the level that the scenario ran at"
         );
         assert_eq!(replay_for(&["--plan", "small.json"]), "sojourn-sim replay --plan small.json");

@@ -1,8 +1,11 @@
 //! Tracks fault coverage over many runs: which kinds of fault were injected, which of them had an effect, and
 //! which pairs of them had an effect in the same run.
 
+mod admission;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use self::admission::AdmissionCoverage;
 use crate::plan::{FaultClass, SimulationDetailLevel};
 pub use crate::plan::{is_fault_supported, supported_fault_classes};
 use crate::record::RunOutcome;

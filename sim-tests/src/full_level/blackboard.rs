@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use parking_lot::Mutex;
 use sojourn_client::{CausalToken, SessionId as Secret};
 use sojourn_node::membership::MembershipChange;
+use sojourn_proto::export::v1::ExportChunk;
 use tokio::sync::watch;
 
 use crate::known_ids::KnownSessionIds;
@@ -154,6 +155,12 @@ pub(super) struct RunProgress {
     pub(super) regions_done_with_final_redis_reads: usize,
     pub(super) redis_request_count: usize,
     pub(super) redis_connection_count: usize,
+    pub(super) admission_request_count: usize,
+    /// The ID of each native session and the proof of each proven one, by race and session number.
+    pub(super) admission_credentials: BTreeMap<(usize, u8), String>,
+    /// The exports of the admission workload, by race and backup number.
+    pub(super) admission_backups: BTreeMap<(usize, u8), Vec<ExportChunk>>,
+    pub(super) regions_done_with_admission: usize,
     /// The running nodes that are not cluster members, such as a node with a cloned disk. Redis clients never
     /// connect to them.
     pub(super) non_member_nodes: BTreeSet<NodeId>,

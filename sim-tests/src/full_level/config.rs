@@ -3,7 +3,7 @@
 use sojourn_node::config::Config;
 
 use super::certificates::{CLUSTER_ID, ClusterCa};
-use crate::plan::{Plan, has_redis_workload};
+use crate::plan::{Plan, has_admission_workload, has_redis_workload};
 use crate::run_error::SimulationAborted;
 
 /// The initial gRPC port of every node. A `NodesMoved` fault assigns other ports.
@@ -88,6 +88,7 @@ pub(super) fn node_config(
     config.replication.in_flight_bytes_max = config.replication.in_flight_bytes_max.min(buffer_bytes_max);
     config.replication.batch_bytes_max =
         config.replication.batch_bytes_max.min(config.replication.in_flight_bytes_max);
+    config.api.adopted_ids_allowed = has_admission_workload(plan);
     config.access.grants_file = cluster_ca.write_grants_file(plan).map_err(|error| to_run_error(&error))?;
     if shape.redis_web_users_per_region > 0 || has_redis_workload(plan) {
         config.redis.listen = format!("0.0.0.0:{REDIS_PORT}");

@@ -65,7 +65,7 @@ impl SingleNodeClient {
         Ok(Self { channels, address: node_address(&node.name), expected_peer })
     }
 
-    fn channel(&self) -> Channel {
+    pub(super) fn channel(&self) -> Channel {
         self.channels.channel(&self.address, self.expected_peer.clone())
     }
 

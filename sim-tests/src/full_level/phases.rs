@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::blackboard::{NodeStatusReport, SimulationPhase};
 use super::faults::{FaultScheduler, backdate_clocks, pass_absence};
 use super::world::SimulatedWorld;
-use crate::plan::has_redis_workload;
+use crate::plan::{has_admission_workload, has_redis_workload};
 use crate::record::{NodeState, RecordedSimulationPhase, RunEvent};
 use crate::run_error::SimulationAborted;
 
@@ -97,7 +97,9 @@ fn verify_recovery(world: &mut SimulatedWorld) -> Result<(), SimulationAborted> 
     world.shared_state.phase.send_replace(SimulationPhase::LivenessCheck);
     let regions = world.plan.shape.regions.len();
     if !step_until(world, LIVENESS_PHASE_TIMEOUT_MS, |world| {
-        world.shared_state.progress.lock().regions_done_with_liveness_check == regions
+        let state = world.shared_state.progress.lock();
+        state.regions_done_with_liveness_check == regions
+            && (!has_admission_workload(&world.plan) || state.regions_done_with_admission == regions)
     })? {
         return record_violation(world, "I17", "new requests got no response");
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sojourn_client::TlsConfig;
+use sojourn_node::config::Config;
 use sojourn_node::store::{Crash, SimDisk};
 use tokio::sync::{mpsc, watch};
 use turmoil::Sim;
@@ -19,7 +20,8 @@ use super::node::{ProcessState, SimNode};
 use super::observer;
 use crate::env::{DirectedLink, DiskLatencyModel, HostClock, HostFreezer, HostId, NetworkFaultLayer};
 use crate::interpose;
-use crate::plan::{NodeId, Plan};
+use crate::plan::admission::PREVIOUS_CLUSTER;
+use crate::plan::{NodeId, Plan, has_admission_workload};
 use crate::record::{DiskLoss, NodeState, RunEvent};
 use crate::recorder::SharedRecorder;
 use crate::run_error::SimulationAborted;
@@ -49,8 +51,8 @@ pub(super) struct SimulatedWorld {
     pub(super) fault_layer: NetworkFaultLayer,
     pub(super) shared_state: Arc<SharedRunState>,
     nodes: Arc<Mutex<Vec<Arc<SimNode>>>>,
-    /// The name and region index of each host, indexed by `HostId`. The observer's host, which monitors all
-    /// nodes, has no region.
+    /// The name and region index of each host, indexed by `HostId`. The hosts of the observer and the previous
+    /// cluster have no region, so network partitions do not affect them.
     host_names_and_regions: Vec<(String, Option<usize>)>,
     /// The nodes that an injected fault currently controls. Other faults skip these nodes.
     pub(super) nodes_in_use_by_active_faults: BTreeSet<NodeId>,
@@ -101,8 +103,10 @@ impl SimulatedWorld {
             let name = format!("{}-{number}", world.region_name(region));
             world.add_node(name, region, SimDisk::new(), ClusterKeyChoice::Correct)?;
         }
+        let previous_cluster =
+            has_admission_workload(&world.plan).then(|| world.add_previous_cluster()).transpose()?;
         for region in 0..world.plan.shape.regions.len() {
-            world.add_client_host(region, &tls);
+            world.add_client_host(region, &tls, previous_cluster.clone());
         }
         Ok(world)
     }
@@ -192,13 +196,42 @@ impl SimulatedWorld {
         } else {
             seeds
         };
-        let shape = &self.plan.shape;
         let region_name = self.region_name(region_index);
         let mut config = node_config(&self.plan, &self.ca, (&name, &region_name), &bootstrap_node, &seeds)?;
         config.node.zone = self.plan.zone_name(id);
         if key == ClusterKeyChoice::FromOtherCluster {
             config.keys.cluster_key_file = self.ca.foreign_cluster_key_file();
         }
+        let node = self.add_node_host(id, name.clone(), region_index, disk, config);
+        self.nodes.lock().push(node.clone());
+        node.set_state(NodeState::Unready);
+        self.connect_host_to_network(name, Some(region_index));
+        // The send cannot fail, because the observer lives as long as the simulation.
+        let _ = self.new_node_sender.send(node);
+        Ok(id)
+    }
+
+    /// Starts a separate one-node cluster with the same keys. Restoring its exports is a restore into a rebuilt cluster.
+    /// The clients of the first region send its requests.
+    fn add_previous_cluster(&mut self) -> Result<Arc<SimNode>, SimulationAborted> {
+        let name = "previous-cluster".to_owned();
+        let seeds = std::slice::from_ref(&name);
+        let config = node_config(&self.plan, &self.ca, (&name, &self.region_name(0)), &name, seeds)?;
+        let node = self.add_node_host(PREVIOUS_CLUSTER, name.clone(), 0, SimDisk::new(), config);
+        self.connect_host_to_network(name, None);
+        Ok(node)
+    }
+
+    /// Creates the host that runs a node. Connect it to the network next, because that assigns its `HostId`.
+    fn add_node_host(
+        &mut self,
+        id: NodeId,
+        name: String,
+        region_index: usize,
+        disk: SimDisk,
+        config: Config,
+    ) -> Arc<SimNode> {
+        let shape = &self.plan.shape;
         let rng_seed = self.plan.seed ^ (u64::from(id.0) + 1).wrapping_mul(0xd6e8_feb8_6659_fd93);
         let offset_ms = shape.clock_offsets_ms.get(usize::from(id.0)).copied().unwrap_or(0);
         let node = Arc::new(SimNode {
@@ -224,8 +257,6 @@ impl SimulatedWorld {
             fault_layer: self.fault_layer.clone(),
             name: name.clone(),
         });
-        self.nodes.lock().push(node.clone());
-        node.set_state(NodeState::Unready);
         let hosted_node = node.clone();
         self.turmoil_sim.host(name.as_str(), move || {
             let hosted_node = hosted_node.clone();
@@ -234,10 +265,7 @@ impl SimulatedWorld {
                 Ok(())
             }
         });
-        self.connect_host_to_network(name, Some(region_index));
-        // The send cannot fail, because the observer lives as long as the simulation.
-        let _ = self.new_node_sender.send(node);
-        Ok(id)
+        node
     }
 
     /// Starts a node. Its previous process is killed first if it is still running.
@@ -343,7 +371,12 @@ impl SimulatedWorld {
         self.connect_host_to_network(observer::OBSERVER_HOST.to_owned(), None);
     }
 
-    fn add_client_host(&mut self, region_index: usize, (tls, unauthorized_tls): &(TlsConfig, TlsConfig)) {
+    fn add_client_host(
+        &mut self,
+        region_index: usize,
+        (tls, unauthorized_tls): &(TlsConfig, TlsConfig),
+        previous_cluster: Option<Arc<SimNode>>,
+    ) {
         let clients = ClientContext {
             plan: self.plan.clone(),
             recorder: self.recorder.clone(),
@@ -353,6 +386,7 @@ impl SimulatedWorld {
             unauthorized_tls: unauthorized_tls.clone(),
             region_index,
             nodes: self.nodes.clone(),
+            previous_cluster,
         };
         let name = clients::client_host_name(&self.region_name(region_index));
         self.turmoil_sim.host(name.as_str(), move || {

@@ -4,6 +4,7 @@
 //! and I19 (overload) is not checked. G7 (one bad node), I24 (tenant isolation), I25 (the change feed) and I28 to
 //! I31 (Redis clients) are checked only in full-level simulations, which run whole nodes and clients.
 
+mod admission;
 mod g1_one_user;
 mod g2_final_logouts;
 mod g4_no_false_logouts;
@@ -87,6 +88,9 @@ impl InvariantChecker {
             Box::new(g1_one_user::OneUserInvariant),
             Box::new(g2_final_logouts::FinalLogoutInvariant::default()),
             Box::new(g4_no_false_logouts::NoFalseLogoutInvariant::default()),
+            Box::new(admission::AdmissionInvariant::OneUser),
+            Box::new(admission::AdmissionInvariant::FinalLogouts),
+            Box::new(admission::AdmissionInvariant::NoFalseLogouts),
             Box::new(i06_no_resurrection::NoResurrectionInvariant),
             Box::new(i07_global_logout::GlobalLogoutInvariant),
             Box::new(i05_revocation_terminal::RevocationPermanenceInvariant::default()),

@@ -4,6 +4,7 @@
 //! faults of each node. From these, it derives which writes a replica must reflect and which it may reflect.
 //! A timeout is never treated as a failure, because such a write may take effect at any later time, or never.
 
+pub(crate) mod admission;
 mod causality;
 mod cluster_history;
 mod content;
@@ -52,6 +53,7 @@ pub(crate) struct Oracle {
     had_effect_by_fault_class: BTreeMap<FaultClass, bool>,
     cluster_history: ClusterHistory,
     redis_history: redis::RedisHistory,
+    admission_history: admission::AdmissionHistory,
     requests: BTreeMap<RequestId, TrackedRequest>,
     requests_by_session: BTreeMap<SessionId, BTreeSet<RequestId>>,
     /// The logouts and policy changes that present no session ID.
@@ -80,6 +82,7 @@ impl Oracle {
             had_effect_by_fault_class: BTreeMap::new(),
             cluster_history: ClusterHistory::new(plan),
             redis_history: redis::RedisHistory::default(),
+            admission_history: admission::AdmissionHistory::default(),
             requests: BTreeMap::new(),
             requests_by_session: BTreeMap::new(),
             directory_writes: Vec::new(),
@@ -95,6 +98,7 @@ impl Oracle {
         self.now_us = at_us;
         self.cluster_history.record_event(at_us, event);
         self.redis_history.record_event(at_us, event);
+        self.admission_history.record_event(at_us, event);
         self.record_sighting(event);
         match event {
             RunEvent::TokenIssued { operation_index, login } => {

@@ -4,6 +4,7 @@
 //! by removing parts, and run at either simulation level. Random choices during the run, such as latencies
 //! and message loss, are derived from the plan's seed.
 
+pub(crate) mod admission;
 mod fault;
 mod generate;
 mod login;
@@ -16,8 +17,11 @@ pub use fault::{
     FAULTS_UNSUPPORTED_IN_FULL_STACK, Fault, FaultClass, NetworkPartitionMode, PlannedFault,
     is_fault_supported, supported_fault_classes,
 };
-pub(crate) use generate::{REDIS_SCENARIO_PREFIX, add_login_races};
-pub use generate::{generate_redis_tasks, generate_simulation_plan, has_redis_workload};
+pub use generate::{
+    ALL_WORKLOADS_SCENARIO, PLAN_VERSION_WITHOUT_ADMISSION, generate_redis_tasks, generate_simulation_plan,
+    has_admission_workload, has_redis_workload,
+};
+pub(crate) use generate::{REDIS_SCENARIO_PREFIX, add_login_races, generate_admission_races};
 pub use login::{LoginRpc, OidcClaim, PlannedPolicy, Privileges};
 pub use operation::{
     Action, CausalTokenChoice, Consistency, Durability, INITIAL_ATTRIBUTE, PlannedOperation, Query,
@@ -29,9 +33,9 @@ use serde::{Deserialize, Serialize};
 
 /// The version of the plan generator, which increases whenever a seed would generate a different plan.
 ///
-/// Replay commands include this version, so a seed from another version is rejected instead of silently
-/// replaying a different run.
-pub const PLAN_VERSION: u32 = 6;
+/// Replay commands include this version, so a seed from a version that this build cannot generate is rejected
+/// instead of silently replaying a different run.
+pub const PLAN_VERSION: u32 = 7;
 
 /// How much of the product a simulation runs: only the core logic, or whole nodes and clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

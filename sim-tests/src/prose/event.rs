@@ -2,7 +2,7 @@
 
 use super::request::{describe_request, describe_request_briefly};
 use super::response::{describe_result, describe_session_state};
-use super::{ClusterNames, format_count, substitute_node_names};
+use super::{ClusterNames, describe_admission_event, format_count, substitute_node_names};
 use crate::plan::{FaultClass, NodeId, Plan};
 use crate::record::{DiskLoss, FeedEvent, NodeState, RecordedSimulationPhase, RunEvent, SessionIdVersion};
 
@@ -48,6 +48,7 @@ pub(crate) fn describe_event(run_event: &RunEvent, plan: &Plan, names: &ClusterN
         RunEvent::NodeStateChanged { node: id, state } => {
             format!("{} {}", node(id), describe_node_state(*state))
         }
+        RunEvent::Admission(event) => substitute_node_names(&describe_admission_event(event), names),
         RunEvent::ShutdownRequested { node: id } => format!("{} is asked to shut down", node(id)),
         RunEvent::TimeSkipped { by_ms } => format!("all clocks skip {}", super::format_duration_ms(*by_ms)),
         RunEvent::NodeAdded { node: id, region_index } => {

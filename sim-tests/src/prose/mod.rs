@@ -1,5 +1,6 @@
 //! Formats plans, faults, requests and events as human-readable text.
 
+mod admission;
 mod event;
 mod fault;
 mod message;
@@ -8,6 +9,7 @@ mod plan;
 mod request;
 mod response;
 
+pub(crate) use admission::describe_admission_event;
 pub use event::format_event_line;
 pub(crate) use event::{describe_event, phase_name};
 pub use fault::describe_fault;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::{RedisReply, RedisRequest, RedisRequestCounts};
+use super::{AdmissionEvent, RedisReply, RedisRequest, RedisRequestCounts};
 use crate::plan::{FaultClass, NodeId, Privileges, SessionId};
 
 /// The sentinel that is recorded instead of a session's state hash if the node has lost the session to disk
@@ -466,6 +466,8 @@ pub enum RunEvent {
         /// What went wrong, as a phrase that follows the node's name.
         failure: String,
     },
+    /// A request of the admission workload was sent, or has completed.
+    Admission(AdmissionEvent),
 }
 
 /// A violation of an invariant.

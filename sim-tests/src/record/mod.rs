@@ -3,9 +3,12 @@
 //! Each event is immediately checked against the invariants, and added to a hash that shows whether two runs
 //! were identical (the trace hash). The events themselves are kept only on request.
 
+mod admission;
 mod event;
 mod redis;
 
+pub use admission::AdmissionEvent;
+pub(crate) use admission::{AdmissionOutcome, AdmissionResponse};
 pub use event::{
     DiskLoss, FeedEvent, LOST_RECORD_SENTINEL_HASH, NodeSample, NodeState, ObservedLogin,
     ObservedSessionContent, ObservedSessionState, RecordedSimulationPhase, RegionReplicationProgress,

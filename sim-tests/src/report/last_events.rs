@@ -79,6 +79,7 @@ fn event_category(event: &RunEvent) -> &'static str {
         | RunEvent::ShutdownRequested { .. }
         | RunEvent::NodeAdded { .. }
         | RunEvent::NodeFailedToServe { .. } => "node",
+        RunEvent::Admission(_) => "admission",
         RunEvent::DiskDataLost { .. } => "disk",
         RunEvent::HandoverCompleted { .. } => "handover",
         RunEvent::FaultStarted { .. } | RunEvent::FaultTookEffect { .. } | RunEvent::FaultEnded { .. } => {

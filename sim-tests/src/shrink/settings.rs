@@ -1,13 +1,21 @@
 //! Shrinks a plan by simplifying one setting at a time. The settings that remain are relevant to the failure.
 
 use super::PlanShrinker;
-use crate::plan::{CausalTokenChoice, Consistency, Durability, Plan, PlannedOperation};
+use crate::plan::{
+    CausalTokenChoice, Consistency, Durability, PLAN_VERSION_WITHOUT_ADMISSION, Plan, PlannedOperation,
+    has_admission_workload,
+};
 
 const HOUR_MS: u64 = 3_600_000;
 
 /// The changes to try on a failing plan's cluster settings. Each makes the cluster simpler, or brings it
 /// closer to the default configuration.
-const CLUSTER_SIMPLIFICATIONS: [fn(&mut Plan); 10] = [
+const CLUSTER_SIMPLIFICATIONS: [fn(&mut Plan); 11] = [
+    |plan| {
+        if has_admission_workload(plan) {
+            plan.version = PLAN_VERSION_WITHOUT_ADMISSION;
+        }
+    },
     |plan| plan.shape.clock_offsets_ms.fill(0),
     |plan| plan.shape.wan_latency.latency_us_max = plan.shape.wan_latency.latency_us_min,
     |plan| plan.shape.lan_latency.latency_us_max = plan.shape.lan_latency.latency_us_min,

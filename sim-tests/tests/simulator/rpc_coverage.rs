@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use prost::Message;
+use sojourn_sim::coverage::AdmissionCoverage;
 use sojourn_sim::plan::{Action, LoginRpc, Query, SimulationDetailLevel, generate_simulation_plan};
 use sojourn_sim::record::{RequestResult, RunEvent};
 use sojourn_sim::run;
@@ -14,8 +15,8 @@ fn declared_rpcs() -> BTreeSet<String> {
     let files = prost_types::FileDescriptorSet::decode(sojourn_proto::FILE_DESCRIPTOR_SET).unwrap().file;
     let mut rpcs = BTreeSet::new();
     for package in PACKAGES {
-        let file = files.iter().find(|file| file.package() == format!("sojourn.{package}.v1")).unwrap();
-        let methods = file.service.iter().flat_map(|service| &service.method);
+        let files = files.iter().filter(|file| file.package() == format!("sojourn.{package}.v1"));
+        let methods = files.flat_map(|file| &file.service).flat_map(|service| &service.method);
         rpcs.extend(methods.map(|method| format!("{package}.{}", method.name())));
     }
     rpcs
@@ -75,6 +76,12 @@ fn every_rpc_succeeds_in_a_random_plan() {
         plan.faults.clear();
         let outcome = run(&plan, true).unwrap();
         assert_eq!(outcome.violation, None, "seed {}", plan.seed);
+        let mut admission = AdmissionCoverage::default();
+        admission.record_run(&outcome);
+        if admission.run_counts().any(|case| case == ("check accepts a login proof", 1)) {
+            missing.remove("directory.IssueLoginProof");
+            missing.remove("directory.CheckPreviousSession");
+        }
         for (_, event) in outcome.timeline {
             if let RunEvent::RequestCompleted { operation_index, result, .. } = event
                 && !matches!(result, RequestResult::Rejected(_) | RequestResult::OutcomeUnknown)

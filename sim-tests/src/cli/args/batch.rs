@@ -38,7 +38,8 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub(crate) jobs: Option<u16>,
     /// Also fail unless every kind of fault had an effect at least once. With Redis clients, also require an
-    /// acknowledged Redis write during every kind of fault.
+    /// acknowledged Redis write during every kind of fault. Random full-level plans must also cover every case of
+    /// adoption and restore.
     #[arg(long)]
     pub(crate) require_coverage: bool,
     /// Print progress as plain lines instead of a progress bar.

@@ -21,8 +21,8 @@ pub(crate) struct PlanArgs {
     /// Load a saved plan instead of generating one from a seed.
     #[arg(long, value_name = "FILE.json")]
     pub(crate) plan: Option<PathBuf>,
-    /// Fail unless this build's plan generator has this version. Other versions generate a different plan
-    /// from the same seed.
+    /// Generate the plan of this version, or fail if this build cannot. Each version generates a different
+    /// plan from the same seed.
     #[arg(long, value_name = "VERSION")]
     pub(crate) plan_version: Option<u32>,
 }
@@ -33,7 +33,7 @@ pub(crate) struct PlanArgs {
 Examples:
   sojourn-sim replay 42                                 Print the plan and the result
   sojourn-sim replay 42 --verbose | less                Also print every event
-  sojourn-sim replay 42 --level full --plan-version 4   Replay a failure from `run`
+  sojourn-sim replay 42 --level full --plan-version 7   Replay a failure from `run`
   sojourn-sim replay 7 --scenario disk-full
   sojourn-sim replay --plan small.json                  Replay a plan from `shrink`
 

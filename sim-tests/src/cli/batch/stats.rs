@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use sojourn_sim::coverage::FaultCoverage;
-use sojourn_sim::plan::{Plan, SimulationDetailLevel};
+use sojourn_sim::coverage::{AdmissionCoverage, FaultCoverage};
+use sojourn_sim::plan::{PLAN_VERSION, Plan, SimulationDetailLevel, has_admission_workload};
 use sojourn_sim::record::{RedisRequestCounts, RequestCounts, RunOutcome};
 use sojourn_sim::{RunFailure, SimulationAborted};
 
@@ -31,6 +31,8 @@ pub(crate) struct BatchStats {
     pub(crate) request_counts: RequestCounts,
     pub(crate) redis_request_counts: RedisRequestCounts,
     pub(crate) fault_coverage: FaultCoverage,
+    /// `None` unless a run had the admission workload.
+    pub(crate) admission_coverage: Option<AdmissionCoverage>,
     /// The number of runs that stopped early without violating an invariant. A run stops early if a clock
     /// fault gave writes future timestamps: other nodes delay those writes, so the replicas cannot be
     /// compared at the end.
@@ -52,6 +54,7 @@ impl BatchStats {
             request_counts: RequestCounts::default(),
             redis_request_counts: RedisRequestCounts::default(),
             fault_coverage: FaultCoverage::default(),
+            admission_coverage: None,
             runs_ended_early_by_clock_fault: 0,
             failed_seeds: Vec::new(),
         }
@@ -64,7 +67,7 @@ impl BatchStats {
         result: &Result<(Plan, RunOutcome), SimulationAborted>,
     ) -> Option<String> {
         self.completed_seed_count += 1;
-        if let Ok((_, outcome)) = result {
+        if let Ok((plan, outcome)) = result {
             self.total_simulated_us += outcome.simulated_duration_us;
             self.started_fault_count += outcome.started_fault_count;
             let (us_min, faults_min) = self.shortest_run_us_and_fewest_faults.unwrap_or((u64::MAX, u64::MAX));
@@ -77,6 +80,9 @@ impl BatchStats {
             self.request_counts.unknown_outcome_count += outcome.request_counts.unknown_outcome_count;
             self.redis_request_counts.add(&outcome.redis_request_counts);
             self.fault_coverage.record_run(outcome);
+            if has_admission_workload(plan) {
+                self.admission_coverage.get_or_insert_default().record_run(outcome);
+            }
             self.runs_ended_early_by_clock_fault +=
                 u64::from(outcome.ended_early_on_future_timestamps && outcome.violation.is_none());
         }
@@ -93,8 +99,12 @@ impl BatchStats {
     /// Formats a failing seed as one line that includes its replay command.
     pub(crate) fn format_failed_seed(&self, failure: &FailedSeed) -> String {
         let RunFailure { invariant_id, description } = &failure.cause;
-        let replay =
-            replay_command_for_seed(failure.seed, self.simulation_level, self.scenario_name.as_deref());
+        let replay = replay_command_for_seed(
+            failure.seed,
+            self.simulation_level,
+            self.scenario_name.as_deref(),
+            PLAN_VERSION,
+        );
         format!("seed {}: {invariant_id}: {description}; replay: {replay}", failure.seed)
     }
 

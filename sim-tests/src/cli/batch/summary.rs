@@ -14,6 +14,14 @@ impl BatchStats {
     pub(crate) fn summary_lines(&self, elapsed: Duration) -> Vec<String> {
         let mut lines = self.fault_coverage_table();
         lines.push(String::new());
+        if let Some(coverage) = &self.admission_coverage {
+            let mut table = Table::new(["admission case", "occurred in"]);
+            for (case, runs) in coverage.run_counts() {
+                table.add_row([case.to_owned(), format_count(runs, "run")]);
+            }
+            lines.extend(table.render());
+            lines.push(String::new());
+        }
         lines.push(format!(
             "{} in {:.1} s: {:.0} per minute, {:.1} times real time",
             format_count(self.completed_seed_count, "seed"),

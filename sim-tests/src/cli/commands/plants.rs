@@ -21,7 +21,7 @@ mod detection {
 
     use sojourn_node::injected_bugs::InjectedBug;
     use sojourn_sim::injected_bugs::{BugDetection, detail_level_that_exposes_bug, find_bug, search_for_bug};
-    use sojourn_sim::plan::SimulationDetailLevel;
+    use sojourn_sim::plan::{ALL_WORKLOADS_SCENARIO, SimulationDetailLevel, has_admission_workload};
     use sojourn_sim::scenarios::{self, PlanSource, Scenario};
 
     use super::{CliError, InjectedBugsArgs};
@@ -61,8 +61,10 @@ mod detection {
     fn scenario_from_file(path: &Path) -> Result<Scenario, CliError> {
         let plan = plan_source::load_plan_file(path)?;
         let json = serde_json::to_string(&plan).map_err(|error| CliError::Usage(error.to_string()))?;
-        // The name decides whether Redis clients run, as they do in a random plan.
-        let name = plan.scenario.map_or("redis-and-grpc", |name| name.leak());
+        // The name decides which of a random plan's generated workloads run.
+        let random_plan_name =
+            if has_admission_workload(&plan) { ALL_WORKLOADS_SCENARIO } else { "redis-and-grpc" };
+        let name = plan.scenario.map_or(random_plan_name, |name| name.leak());
         Ok(Scenario { name, description: "A plan file.", plan_source: PlanSource::StoredJson(json.leak()) })
     }
 

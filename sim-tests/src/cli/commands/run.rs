@@ -1,6 +1,6 @@
 //! `sojourn-sim run`: simulates many seeds in parallel.
 
-use sojourn_sim::plan::has_redis_workload;
+use sojourn_sim::plan::{has_admission_workload, has_redis_workload};
 use sojourn_sim::prose::format_count;
 
 use crate::cli::args::RunArgs;
@@ -25,7 +25,8 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), CliError> {
     let work = |seed| {
         let plan = plan_source::plan_from_seed(seed, level, scenario)
             .map_err(|error| sojourn_sim::SimulationAborted(error.to_string()))?;
-        sojourn_sim::run(&plan, false).map(|outcome| (plan, outcome))
+        // The admission coverage is read from the timeline.
+        sojourn_sim::run(&plan, has_admission_workload(&plan)).map(|outcome| (plan, outcome))
     };
     run_in_parallel(
         args.seed_base..end,
@@ -83,6 +84,14 @@ fn fail_on_failed_seeds_or_coverage_gap(args: &RunArgs, stats: &BatchStats) -> R
     if has_redis_clients && !missing.is_empty() {
         return Err(CliError::CheckFailed(format!(
             "no Redis write was acknowledged during these fault kinds: {}",
+            missing.join(", ")
+        )));
+    }
+    let cases = stats.admission_coverage.iter().flat_map(|coverage| coverage.run_counts());
+    let missing: Vec<&str> = cases.filter(|(_, runs)| *runs == 0).map(|(case, _)| case).collect();
+    if !missing.is_empty() {
+        return Err(CliError::CheckFailed(format!(
+            "admission cases that never occurred: {}",
             missing.join(", ")
         )));
     }

@@ -1,5 +1,6 @@
 //! The simulated clients, which run as tasks on one host per region.
 
+mod admission;
 mod availability;
 mod backup;
 mod browsers;
@@ -68,6 +69,8 @@ pub(super) struct ClientContext {
     pub(super) region_index: usize,
     /// All nodes, including those that faults add later.
     pub(super) nodes: Arc<Mutex<Vec<Arc<SimNode>>>>,
+    /// The node of the previous cluster, in plans with the admission workload.
+    pub(super) previous_cluster: Option<Arc<SimNode>>,
 }
 
 /// A simulated client that sends its requests through the client library.
@@ -114,6 +117,9 @@ impl ClientContext {
         }
         if has_redis_workload(&self.plan) {
             tokio::spawn(redis::run_redis_clients(self.clone()));
+        }
+        if let Some(previous_cluster) = self.previous_cluster.clone() {
+            tokio::spawn(admission::run_admission_races(self.clone(), previous_cluster));
         }
         let mut liveness_client = SimClient::connect(self, None).await;
         liveness_client.run_liveness_check().await;

@@ -68,6 +68,13 @@ macro_rules! one_node {
     };
 }
 
+impl FaultClass {
+    /// Returns whether the fault splits the cluster into two sides that cannot reach each other.
+    pub(crate) fn is_network_partition(self) -> bool {
+        matches!(self, Self::RegionCut | Self::Partition)
+    }
+}
+
 impl Fault {
     /// Returns the single node whose process, disk, clock or network interface the fault targets. Returns `None`
     /// for faults between nodes, and for faults of a region or the whole cluster.

@@ -3,6 +3,7 @@
 //! The generator uses swarm testing: each seed decides which fault classes are enabled, and how frequent each
 //! one is ("Swarm Testing", Groce et al., ISSTA 2012).
 
+mod admission;
 mod fault_parameters;
 mod faults;
 mod operations;
@@ -14,6 +15,8 @@ mod reservations;
 mod rng;
 mod shape;
 
+pub(crate) use self::admission::generate_admission_races;
+pub use self::admission::{ALL_WORKLOADS_SCENARIO, PLAN_VERSION_WITHOUT_ADMISSION, has_admission_workload};
 pub(crate) use self::redis::REDIS_SCENARIO_PREFIX;
 pub use self::redis::{generate_redis_tasks, has_redis_workload};
 use self::rng::{PlanRng, RngStream};

@@ -18,6 +18,7 @@ pub(super) enum RngStream {
     SessionPolicy,
     RedisWorkload,
     Races,
+    Admission,
 }
 
 /// A deterministic random number generator, with helpers for the distributions that plans use.
@@ -39,6 +40,7 @@ impl PlanRng {
             RngStream::SessionPolicy => 4,
             RngStream::RedisWorkload => 5,
             RngStream::Races => 6,
+            RngStream::Admission => 7,
         };
         Self(StdRng::from_seed(bytes))
     }
