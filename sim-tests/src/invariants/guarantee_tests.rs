@@ -5,8 +5,10 @@ use super::g1_one_user::OneUserInvariant;
 use super::g2_final_logouts::FinalLogoutInvariant;
 use super::g4_no_false_logouts::NoFalseLogoutInvariant;
 use super::testing::{NODES, SESSION, TestRun, live_with, logged_in_by, synced_op};
-use crate::plan::{Action, LoginRpc, NodeId, Privileges};
-use crate::record::{DiskLoss, ObservedLogin, ObservedSessionState, RunEvent, SessionIdVersion};
+use crate::plan::{Action, LoginRpc, NodeId, Privileges, SimulationDetailLevel};
+use crate::record::{
+    DiskLoss, ObservedLogin, ObservedSessionState, RequestRejectionReason, RunEvent, SessionIdVersion,
+};
 
 const ADA: Privileges = Privileges::basic(1);
 const ADMIN: Privileges = Privileges { roles: 1, ..ADA };
@@ -143,4 +145,54 @@ fn double_click_and_kept_session_end_nothing() {
     let mut run =
         history(NoFalseLogoutInvariant::default(), [Action::LogOutOthers { principal: 1 }; 2], HERE, 0);
     assert!(run.record(ending("everywhere")).is_err());
+}
+
+fn full_level_run(actions: &[Action]) -> TestRun<NoFalseLogoutInvariant> {
+    let operations: Vec<_> = actions.iter().copied().map(synced_op).collect();
+    TestRun::new(NoFalseLogoutInvariant::default())
+        .with_operations(&operations)
+        .modify_plan(|plan| plan.level = SimulationDetailLevel::FullStack)
+}
+
+#[test]
+fn keeping_one_id_of_a_double_click_ends_only_the_other() {
+    let click = login(LoginRpc::Rotate, ADA);
+    for (id, is_allowed) in [(1, false), (2, true)] {
+        let mut run = full_level_run(&[
+            Action::Create,
+            click,
+            click,
+            Action::Read,
+            Action::LogOutOthers { principal: 1 },
+        ]);
+        run.ack_write(0, HERE).advance_ms(1_000).ack_write(1, HERE).ack_write(2, OTHER_REGION);
+        run.present_id(SessionIdVersion::FromRotation(1)).ack_write(4, HERE);
+        run.present_id(SessionIdVersion::FromRotation(id));
+        assert_eq!(run.read(READ, HERE, ObservedSessionState::IdRotated).is_ok(), is_allowed);
+    }
+}
+
+#[test]
+fn rejected_revoke_leaves_a_tombstone_only_for_an_unknown_id() {
+    for (reason, is_allowed) in
+        [(RequestRejectionReason::NotFound, true), (RequestRejectionReason::Unavailable, false)]
+    {
+        let mut run = full_level_run(&[Action::Create, Action::Revoke]);
+        run.ack_write(0, HERE).reject(1, reason).unwrap();
+        assert_eq!(run.record(ending("logout")).is_ok(), is_allowed);
+    }
+}
+
+#[test]
+fn kept_session_ends_only_if_a_login_has_missed_the_logout() {
+    for (pause_ms, is_allowed) in [(1_000, false), (0, true)] {
+        let keep = Action::LogOutOthers { principal: 1 };
+        let mut run =
+            full_level_run(&[login(LoginRpc::Create, ADA), keep, login(LoginRpc::Rotate, ADA), Action::Read]);
+        run.ack_write(0, HERE).advance_ms(1_000).ack_write(1, HERE);
+        run.advance_ms(pause_ms).ack_write(2, OTHER_REGION);
+        run.present_id(SessionIdVersion::FromRotation(2));
+        assert_eq!(run.read(READ, HERE, ObservedSessionState::IdRotated).is_ok(), is_allowed);
+        assert_eq!(run.record(ending("everywhere")).is_ok(), is_allowed);
+    }
 }

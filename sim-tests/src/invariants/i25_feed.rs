@@ -166,9 +166,7 @@ fn may_be_missing_from_feed(request: &TrackedRequest, gap_us: Option<u64>, oracl
     is_before(request)
         || action == Action::Revoke && oracle.may_have_ended_without_revoke(request.planned_operation.session)
         || action == Action::Revoke
-            && oracle
-                .possibly_applied_writes(request.planned_operation.session)
-                .any(|other| other.planned_operation.action == action && is_before(other))
+            && oracle.possible_revocations(request.planned_operation.session).any(is_before)
 }
 
 #[cfg(test)]

@@ -2,17 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use super::{Oracle, TrackedRequest};
-use crate::plan::{Action, SessionId};
+use super::{Oracle, RequestStatus, TrackedRequest};
+use crate::plan::{Action, SessionId, SimulationDetailLevel};
+use crate::record::RequestRejectionReason;
 use crate::session_content::{END_SESSION_REASON, REVOKE_REASON};
 
 type HasCause = fn(&Oracle, SessionId) -> bool;
 
 /// Each documented `revoke_reason`, with the check for its cause.
-const CAUSES: [(&str, HasCause); 10] = [
+const CAUSES: [(&str, HasCause); 11] = [
     (REVOKE_REASON, Oracle::may_be_revoked),
     (END_SESSION_REASON, Oracle::may_be_ended_from_list),
     ("everywhere", Oracle::may_be_logged_out_globally),
+    ("everywhere", Oracle::may_have_lost_kept_id),
     ("erased", Oracle::may_be_logged_out_globally),
     ("namespace", Oracle::may_be_ended_by_namespace_logout),
     ("oidc_logout", Oracle::may_be_ended_by_oidc_logout),
@@ -34,7 +36,17 @@ impl Oracle {
     }
 
     fn may_be_revoked(&self, session: SessionId) -> bool {
-        self.possibly_applied_writes(session).any(|request| request.action() == Action::Revoke)
+        self.possible_revocations(session).next().is_some()
+    }
+
+    /// Returns the `Revoke` requests that may have left a tombstone. A whole node also writes one for an ID that it
+    /// reports as not found. I26 checks that report.
+    pub(crate) fn possible_revocations(&self, session: SessionId) -> impl Iterator<Item = &TrackedRequest> {
+        self.session_requests(session).filter(|request| request.action() == Action::Revoke).filter(|revoke| {
+            revoke.may_have_effect()
+                || self.plan.level == SimulationDetailLevel::FullStack
+                    && revoke.status == RequestStatus::Rejected(RequestRejectionReason::NotFound)
+        })
     }
 
     fn may_be_ended_from_list(&self, session: SessionId) -> bool {

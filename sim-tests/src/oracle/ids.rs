@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Oracle, RequestId, TrackedRequest};
-use crate::plan::SessionId;
+use crate::plan::{Action, SessionId, SimulationDetailLevel};
 use crate::record::SessionIdVersion;
 
 /// A session ID that a node accepted or rejected, and the time span in which it did so.
@@ -107,6 +107,9 @@ impl Oracle {
     /// period.
     pub(crate) fn check_id_may_be_rejected(&self, observation: SessionIdObservation) -> Result<(), String> {
         let SessionIdObservation { session, presented_id, request_time_span_us: (_, until_us) } = observation;
+        if self.logouts_that_keep_another_id(session, presented_id).next().is_some() {
+            return Ok(());
+        }
         self.check_id_may_have_been_rotated(session, presented_id)?;
         let may_have_ended = |(request, grace_us): (&TrackedRequest, u64)| {
             grace_us == 0 || until_us + self.clock_tolerance_us() >= request.sent_at_us + grace_us
@@ -244,12 +247,47 @@ impl Oracle {
             .filter(|login| !login.action().is_create() && login.action().rotation_grace_ms().is_none())
     }
 
+    /// Returns the global logouts that keep `session`, but may reject `id`: it comes from a rival of the kept ID's
+    /// rotation, or from a login that has missed the logout. The core level keeps a session with all of its IDs.
+    fn logouts_that_keep_another_id(
+        &self,
+        session: SessionId,
+        id: SessionIdVersion,
+    ) -> impl Iterator<Item = &TrackedRequest> {
+        self.directory_writes().filter(move |logout| {
+            if self.plan.level == SimulationDetailLevel::Core
+                || !matches!(logout.action(), Action::LogOutOthers { .. })
+                || logout.planned_operation.session != session
+            {
+                return false;
+            }
+            let own = self.rotations_leading_to_id(id);
+            let kept = self.rotations_leading_to_id(logout.presented_session_id);
+            let has_missed_logout = |login: &TrackedRequest| {
+                (own.first() == Some(&login.id.0) || login.presented_session_id == id)
+                    && !self.must_follow(login, logout)
+            };
+            !kept.ends_with(&own) && (!own.ends_with(&kept) || self.logins(session).any(has_missed_logout))
+        })
+    }
+
+    /// Returns whether an ID that a global logout rejects may have replaced the one that it kept, which ends the session.
+    pub(super) fn may_have_lost_kept_id(&self, session: SessionId) -> bool {
+        self.possible_id_rotations(session).any(|(rotation, _)| {
+            self.logouts_that_keep_another_id(session, SessionIdVersion::FromRotation(rotation.id.0)).any(
+                |logout| {
+                    self.writes_that_may_invalidate(session, logout.presented_session_id).next().is_some()
+                },
+            )
+        })
+    }
+
     fn may_have_forgotten_ids(&self, session: SessionId) -> bool {
         self.possible_id_rotations(session).count() >= REMEMBERED_OLD_IDS_MAX
     }
 
     /// Returns the writes that may make a node reject `id`. A double-clicked login is not among them: both of its
-    /// IDs stay valid until one is used for another rotation or login.
+    /// IDs stay valid until one is used for another rotation or login, or is kept by a global logout.
     pub(crate) fn writes_that_may_invalidate(
         &self,
         session: SessionId,
@@ -268,9 +306,12 @@ impl Oracle {
             self.possible_id_rotations(session).map(|(rotation, _)| rotation).filter(move |rotation| {
                 self.could_have_replaced_session_id(rotation, id) && !is_double_click(rotation)
             });
-        rotations.chain(self.logins_through_update(session).filter(move |login| {
-            login.presented_session_id != id && issuer.is_some_and(|issuer| !self.must_follow(issuer, login))
-        }))
+        rotations.chain(self.logouts_that_keep_another_id(session, id)).chain(
+            self.logins_through_update(session).filter(move |login| {
+                login.presented_session_id != id
+                    && issuer.is_some_and(|issuer| !self.must_follow(issuer, login))
+            }),
+        )
     }
 }
 
