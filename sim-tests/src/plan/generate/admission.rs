@@ -14,9 +14,11 @@ pub const ALL_WORKLOADS_SCENARIO: &str = "redis-grpc-and-admission";
 const RACE_COUNT: usize = 6;
 /// How many of the races start together with a network partition, if the plan has that many.
 const PARTITIONED_RACES_MAX: usize = 2;
-const TYPICAL_RACE_DURATION_MS: u64 = 10_000;
+const TYPICAL_RACE_DURATION_MS: u64 = 12_000;
 /// Longer than the clock skew, so that timestamps order the writes of the two clusters.
 const REBUILD_DURATION_MS: u64 = 1_500;
+/// Long enough for a namespace logout, or an adoption that waits for an unreachable replica.
+const SLOW_REQUEST_MS: u64 = 1_200;
 const LOGGED_OUT_USER: u8 = 0;
 const BYSTANDER: u8 = 1;
 
@@ -91,6 +93,7 @@ impl RaceGenerator {
         }
         let logout = self.pick_logout();
         self.add_among_loads(2, vec![logout, AdmissionAction::Restore { backup: 0 }]);
+        self.now_ms += SLOW_REQUEST_MS;
         self.add_step(AdmissionAction::Export { backup: 1 });
         self.leave_previous_cluster();
 
@@ -101,6 +104,9 @@ impl RaceGenerator {
             self.add_session(user, Proven);
             self.switch_stores();
         }
+        if self.race.number.is_multiple_of(2) {
+            self.adopt_all_sessions();
+        }
         let mut actions =
             vec![AdmissionAction::Restore { backup: 0 }, AdmissionAction::Restore { backup: 1 }];
         if self.rng.gen_bool_with_percent_chance(35) {
@@ -109,6 +115,15 @@ impl RaceGenerator {
         self.add_among_loads(6, actions);
         self.add_among_loads(3, Vec::new());
         self.race
+    }
+
+    /// Users return before the operator restores the backups. Random loads alone rarely produce that order.
+    fn adopt_all_sessions(&mut self) {
+        for &session in self.race.sessions.iter().filter(|session| session.source != LoginSource::Native) {
+            let action = AdmissionAction::Adopt(session);
+            self.race.steps.push(AdmissionStep { at_ms: self.now_ms, node: self.home_node, action });
+        }
+        self.now_ms += SLOW_REQUEST_MS;
     }
 
     fn switch_stores(&mut self) {
