@@ -7,7 +7,7 @@ import * as express from "sojourn-client/express";
 import { plainSession } from "./redis.mjs";
 import { startRollout } from "./rollout.mjs";
 import { browserWith, call, startApp } from "./site.mjs";
-import { fails, partitioned } from "./support.mjs";
+import { fails, partitioned, us } from "./support.mjs";
 
 const ADA = { user: "ada" };
 const destroy = (request) => call(request, "destroy");
@@ -107,6 +107,18 @@ test("a logout between the requests of a double click ends the second one's logi
     await second(logIn("ada"));
     assert.deepEqual(await copy.read(before), {});
   }
+});
+
+test("a revocation in a partitioned region also ends the renewed ID", async (t) => {
+  const { namespace, old, before } = await startRollout(t);
+  const browsers = [await browserWith(before, ADA), await browserWith(before, ADA)];
+  const copy = browsers[1].clone();
+  await partitioned(async () => {
+    await us.revoke(browsers[0].sessionId, { namespace });
+    for (const browser of browsers) await browser.visit(before, logIn("ada"));
+    assert.deepEqual(await readAll(browsers, before), [ADA, ADA]);
+  });
+  assert.deepEqual([await readAll(browsers, before), await copy.read(old)], [[{}, ADA], {}]);
 });
 
 test("the sweep lists the store or takes IDs, and deletes what a rollback must not serve", async (t) => {

@@ -37,6 +37,8 @@ export interface Stored {
   loginProof?: string;
   /** The proof for another record that continues this login. It excuses no logout that followed the load. */
   renewalProof?: string;
+  /** Whether an unreachable region may have revoked this session of the previous store. */
+  isUnverified?: boolean;
 }
 
 /** A logged-in session between its `regenerate` and the next save. */

@@ -1,6 +1,7 @@
 import {
   InvalidRequestError,
   LimitExceededError,
+  NotYetError,
   SessionEndedError,
   SessionNotFoundError,
   SojournError,
@@ -95,6 +96,11 @@ export class SwitchingRepository extends Repository {
     let latest: Stored;
     try {
       latest = await this.load(previous.id, { userAgent });
+      // A new ID in the previous store would escape that region's revocation, but a rotation cannot.
+      if (latest.isUnverified) {
+        latest = await this.#adopt(latest, userAgent);
+        await this.#previous.destroy(previous.id).catch(ignore);
+      }
     } catch (error) {
       // The other request's tombstone may still be replicating.
       if (wasJustRenewed(error) || isUnknownId(error)) return this.#joinRenewal(planned, generateId());
@@ -127,11 +133,16 @@ export class SwitchingRepository extends Repository {
   async #find(id: string, options: LoadOptions): Promise<Stored | undefined> {
     // A read that touches reports an expired session like an unknown one. Only an adoption would notice that.
     const touch = options.touch && this.#hasSwitched;
-    const known = await super.load(id, { ...options, touch }).catch(ignoreUnknown);
+    let isUnverified = false;
+    const known = await super.load(id, { ...options, touch }).catch((error: unknown) => {
+      isUnverified = error instanceof NotYetError;
+      return ignoreUnknown(error);
+    });
     if (known) return options.touch && !touch ? super.load(id, { touch: true, causalToken: known.causalToken }) : known;
     const found = await this.#loadPrevious(id);
     if (!found) return undefined;
     if (this.#hasSwitched) return this.#adopt(found, options.userAgent);
+    found.isUnverified = isUnverified;
     found.renewalProof = await checkAdmission(this.settings, found).catch((error: unknown) =>
       this.#warnIfUncheckable(error),
     );
