@@ -109,14 +109,12 @@ def test_a_renewal_keeps_the_current_login_and_adds_no_attributes(browser, nodes
 @pytest.mark.parametrize(("region", "network"), [("eu", nullcontext), ("us", nullcontext), ("us", partition)])
 def test_each_response_to_a_double_click_has_its_own_working_cookie(browser, nodes, region, network):
     views = [
-        lambda user: [["change_password"]],
-        lambda user: [["achange_password"]],
         lambda user: [["login", int(user)], ["cycle"]],
         lambda user: [["cycle"], ["set", USER, user]],
         lambda user: [["cycle"], ["set", USER, f"{user}0"]],
     ]
     if network is partition:
-        views.append(lambda user: [["cycle"]])
+        views += [lambda user, renewal=renewal: [[renewal]] for renewal in RENEWALS]
     firsts = [browser.copy() for _ in views]
     programs = [view(log_in(first, nodes)) for view, first in zip(views, firsts, strict=True)]
     clicks = []
@@ -133,13 +131,13 @@ def test_each_response_to_a_double_click_has_its_own_working_cookie(browser, nod
             assert each.visit("eu") == each.visit("us") == written
 
 
-@pytest.mark.parametrize("renewal", ["cycle", "acycle"])
+@pytest.mark.parametrize("renewal", RENEWALS)
 def test_the_old_key_alone_gains_nothing_from_a_concurrent_renewal(browser, nodes, user, renewal):
     copied = browser.copy()
     cookies = dict(copied.cookies)
     with copied.slow_request("eu", [["load"]], [[renewal]]) as late:
         browser.visit("eu", ["cycle"])
-    assert late.result()[0] == 200
+    assert late.result()[0] == (400 if "password" in renewal else 200)
     assert copied.cookies == cookies
     assert copied.visit("eu") == {}
     assert browser.visit("eu")[USER] == user

@@ -45,6 +45,10 @@ def was_just_renewed(error: SessionGoneError) -> bool:
     return int(times["answered_at_ms"]) - int(times["rotated_at_ms"]) < _OVERLAP_MS
 
 
+def revoked_error(reason: str) -> SessionRevokedError:
+    return SessionRevokedError("the session was revoked", reason="SESSION_REVOKED", metadata={"revoke_reason": reason})
+
+
 def revoke(session_id: str, reason: str) -> bool:
     """Returns false if the session lives on, because another request has renewed its key."""
     try:
@@ -80,7 +84,7 @@ def retire(old: Record, successor: Record) -> None:
             client.get(old.id, causal_token="", attributes=[USER_FIELD])
         # An anonymous session may be replaced twice, as when a login form is submitted twice.
         if client.revoke(old.id, reason=REPLACED).reason != REPLACED:
-            raise SessionRevokedError("the session was revoked", reason="SESSION_REVOKED")
+            raise revoked_error(LOGOUT)
     except SessionRotatedError:
         end_renewed(old.id, old, REPLACED)
     except SessionGoneError:

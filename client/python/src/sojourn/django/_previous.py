@@ -13,7 +13,7 @@ from datetime import datetime
 from typing import Any, TypeVar
 
 from django.contrib.sessions.backends import cache, db, file
-from django.contrib.sessions.backends.base import UpdateError
+from django.contrib.sessions.backends.base import CreateError, UpdateError
 from django.core.exceptions import ImproperlyConfigured
 from django.db import close_old_connections, connections, router, transaction
 
@@ -83,6 +83,18 @@ class PreviousEngine:
             return str(store.session_key)
 
         return PreviousRecord(self._run(create), fields, proof)
+
+    def add(self, key: str, fields: Fields) -> bool:
+        """Returns false if the key exists."""
+
+        def add() -> bool:
+            try:
+                self._store(key, fields, None).save(must_create=True)
+            except CreateError:
+                return False
+            return True
+
+        return self._run(add)
 
     def save(self, session: PreviousRecord) -> bool:
         """Returns false if the session no longer exists."""

@@ -68,8 +68,12 @@ class Storage:
         if isinstance(stored, PreviousRecord):
             try:
                 return self._switch(stored).locate(stored, is_renewal=_keeps_login(stored, fields))
-            except (SessionGoneError, NotYetError):
-                # An anonymous session may be replaced twice, as when a login form is submitted twice.
+            except SessionGoneError:
+                # An anonymous session may be replaced twice, as when a login form is submitted twice. A change of
+                # user must still end the session's renewals.
+                if _keeps_login(stored, fields):
+                    raise
+            except NotYetError:
                 if stored.user is not None:
                     raise
         return stored
@@ -81,6 +85,12 @@ class Storage:
             switch.end(key, record, reason)
         elif _keys.is_well_formed(key):
             _endings.end(_keys.session_id(key), record, reason)
+
+    def end_unless_renewed(self, stored: Stored) -> bool:
+        """Returns false if the session may live on under another key."""
+        if isinstance(stored, PreviousRecord):
+            return self._switch(stored).end_unless_renewed(stored.key)
+        return _endings.revoke(stored.id, _endings.LOGOUT)
 
     def _switch(self, stored: PreviousRecord) -> Switch:
         switch = Switch.for_key(stored.key, self._records)
@@ -101,7 +111,7 @@ class Storage:
         renewal_proof = _admission.check(old, self._records.serializer) if _keeps_login(old, fields) else None
         successor = self.create(fields, renewal_proof)
         try:
-            self._switch(old).retire(old)
+            self._switch(old).retire(old, successor)
         except SessionGoneError:
             self.end(successor.key, successor, _endings.LOGOUT)
             raise

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import contextlib
+import inspect
 import logging
 import sys
+from collections.abc import Callable
 from typing import Any
 
 from asgiref.sync import sync_to_async
-from django.contrib.auth import HASH_SESSION_KEY as HASH_FIELD
 from django.contrib.auth import SESSION_KEY as USER_FIELD
-from django.contrib.auth import aget_user, get_user
+from django.contrib.auth import aget_user, alogin, get_user, login
 from django.contrib.sessions.backends.base import CreateError, SessionBase, UpdateError
 from django.contrib.sessions.exceptions import SessionInterrupted
 
@@ -26,17 +27,19 @@ from ._storage import Storage, Stored
 
 _INTERRUPTED = "The request's session ended before the request completed, for example through a concurrent logout."
 _logger = logging.getLogger("sojourn.django")
+# These renew or flush a session whose password hash is outdated.
+_HASH_CHECKS = (get_user, aget_user)
 
 
-def _is_called_by_hash_check() -> bool:
-    """Returns whether Django called the current method because the session's password hash is outdated."""
+def _is_called_by(*functions: Callable[..., Any]) -> bool:
+    """Returns whether one of these functions of Django called the current method."""
     # Django passes no argument and sends no signal that would distinguish this call from a view's own.
     frame = sys._getframe(1)
     method = frame.f_code.co_name
     # Skip the overrides of subclasses.
     while frame.f_code.co_name == method and frame.f_back:
         frame = frame.f_back
-    return frame.f_code in (get_user.__code__, aget_user.__code__)
+    return any(frame.f_code is inspect.unwrap(function).__code__ for function in functions)
 
 
 def _browser_property(name: str) -> Any:
@@ -62,11 +65,11 @@ class SessionStore(SessionBase):
         # The keys that this object has deleted or replaced.
         self._ended_keys: set[str] = set()
         # A session that a hash check has left alive, and that a logout in this request must still end.
-        self._spared: Record | None = None
+        self._spared: Stored | None = None
         self._was_cleared = False
-        # Whether this request has logged a user in or changed their password, and so has more than a cookie.
+        # Whether this request has logged a user in, and so has more than a cookie.
         self._has_credentials = False
-        # Whether `cycle_key` found that a concurrent request had already replaced the key.
+        # Whether a concurrent request is known to have replaced the key.
         self._has_lost_key = False
 
     @property
@@ -84,20 +87,14 @@ class SessionStore(SessionBase):
         return Storage(self, self._browser)
 
     def __setitem__(self, key: str, value: Any) -> None:
-        is_new_password = key == HASH_FIELD and value != self.get(key) and not _is_called_by_hash_check()
-        super().__setitem__(key, value)
-        if key != USER_FIELD and not is_new_password:
-            return
-        user = _fields.user(self._session)
-        self._has_credentials = user is not None
-        is_new_user = key == USER_FIELD and user != (self._stored.user if self._stored else None)
-        # Replace the session now, so that receivers of `user_logged_in` see its final key.
-        if self._has_lost_key or is_new_user:
-            self.cycle_key()
+        if key == USER_FIELD:
+            self._set_user(value, _is_called_by(login))
+        else:
+            super().__setitem__(key, value)
 
     async def aset(self, key: str, value: Any) -> None:
-        if key in (USER_FIELD, HASH_FIELD) and not _is_called_by_hash_check():
-            await sync_to_async(self.__setitem__)(key, value)
+        if key == USER_FIELD:
+            await sync_to_async(self._set_user)(value, _is_called_by(alogin))
         else:
             await super().aset(key, value)
 
@@ -149,11 +146,11 @@ class SessionStore(SessionBase):
     def cycle_key(self) -> None:
         # The hash check only moves the hash to a new SECRET_KEY. No privilege changes, and a new key would log out
         # every parallel request.
-        if not _is_called_by_hash_check():
+        if not _is_called_by(*_HASH_CHECKS):
             self._change_key()
 
     async def acycle_key(self) -> None:
-        if not _is_called_by_hash_check():
+        if not _is_called_by(*_HASH_CHECKS):
             await sync_to_async(self.cycle_key)()
 
     def delete(self, session_key: str | None = None) -> None:
@@ -166,16 +163,42 @@ class SessionStore(SessionBase):
         self._stored = None
 
     def flush(self) -> None:
-        self._flush(_is_called_by_hash_check())
+        self._flush(_is_called_by(*_HASH_CHECKS))
 
     async def aflush(self) -> None:
-        await sync_to_async(self._flush)(_is_called_by_hash_check())
+        await sync_to_async(self._flush)(_is_called_by(*_HASH_CHECKS))
 
     @classmethod
     def clear_expired(cls) -> None:
         """Clears only the previous engine, because nodes delete expired sessions."""
         if previous := get_options().previous:
             previous.store_class.clear_expired()
+
+    def _set_user(self, value: Any, is_login: bool) -> None:
+        if is_login and USER_FIELD in self:
+            self._check_before_reuse()
+        super().__setitem__(USER_FIELD, value)
+        user = _fields.user(self._session)
+        self._has_credentials = user is not None
+        # Replace the session now, so that receivers of `user_logged_in` see its final key.
+        if self._has_lost_key or user != (self._stored.user if self._stored else None):
+            self.cycle_key()
+
+    def _check_before_reuse(self) -> None:
+        """Django's `login` reuses the same user's session, which may have ended since this request loaded it."""
+        if self._stored is None:
+            return
+        try:
+            with contextlib.suppress(NotYetError):
+                self._storage.find(self._stored.key)
+        except SessionGoneError as error:
+            if _endings.was_replaced(error):
+                self._has_lost_key = True
+            else:
+                # The fields ended with the session.
+                self._session_cache = {}
+                self._session_key = None
+                self._stored = None
 
     def _find_own(self) -> tuple[Stored, Fields] | None:
         key = self.session_key
@@ -251,7 +274,7 @@ class SessionStore(SessionBase):
             self.create()
         else:
             # A new session would escape the logouts of the renewed one, so the old key alone does not get one.
-            # Django stores a login or a new password only after `cycle_key`, so `__setitem__` tries again.
+            # Nor does a password change. A login may follow `cycle_key`, so `_set_user` tries again.
             self._has_lost_key = True
 
     def _take_over_cookie(self) -> None:
@@ -280,11 +303,11 @@ class SessionStore(SessionBase):
     def _flush(self, is_hash_check: bool) -> None:
         # Revoke first: if that fails, the request must not look like a completed logout.
         if self._spared is not None:
-            _endings.end_renewed(self._spared.id, self._spared, LOGOUT)
+            self._storage.end(self._spared.key, self._spared, LOGOUT)
             self._spared = None
-        if not is_hash_check or not isinstance(self._stored, Record):
+        if not is_hash_check or self._stored is None:
             self.delete()
-        elif not _endings.revoke(self._stored.id, LOGOUT):
+        elif not self._storage.end_unless_renewed(self._stored):
             # This request overlaps the password change. Django checks the renewed session's hash at its next use.
             self._spared = self._stored
         self.clear()

@@ -17,10 +17,9 @@ from ..errors import (
     NotYetError,
     SessionGoneError,
     SessionNotFoundError,
-    SessionRevokedError,
     SessionRotatedError,
 )
-from . import _admission, _endings, _fields, _keys
+from . import _admission, _endings, _fields, _keys, _renewal_notes
 from ._fields import Fields
 from ._previous import PreviousEngine, PreviousEngineError, PreviousRecord
 from ._records import Record, Records
@@ -100,25 +99,80 @@ class Switch:
             raise PreviousEngineError("the previous session engine rejected a save")
         return current
 
-    def retire(self, old: PreviousRecord) -> None:
-        """Ends a session whose successor exists. Raises `SessionGoneError` if a logout came first."""
-        if old.user is not None:
-            # This check follows the creation of the successor, so a logout cannot slip between the two.
-            self.find(old.key)
-        if self.end(old.key, None, _endings.REPLACED) != _endings.REPLACED:
-            raise SessionRevokedError("the session was revoked", reason="SESSION_REVOKED")
+    def retire(self, old: PreviousRecord, successor: Record | PreviousRecord) -> None:
+        """Ends a session whose successor exists. Raises `SessionGoneError` if the successor must not be used."""
+        if old.user is None:
+            reason = self._revoke(old.key, _endings.REPLACED)
+        elif old.user == successor.user:
+            reason = self._retire_renewed(old.key, successor.key)
+        else:
+            reason = self._retire_login(old.key, successor.user)
+        if reason != _endings.REPLACED:
+            raise _endings.revoked_error(reason)
 
     def end(self, key: str, loaded: Record | None, reason: str) -> str:
-        """Returns the reason of the session's earliest revocation.
+        """Ends the session and its renewals. Returns the reason of the key's earliest revocation."""
+        earliest, successor = self._end_key(key, loaded, reason)
+        while successor and _keys.is_from_django(successor):
+            _, successor = self._end_key(successor, None, reason)
+        if successor:
+            _endings.end(successor, None, reason)
+        return earliest
+
+    def end_unless_renewed(self, key: str) -> bool:
+        """Returns false if another request has replaced the key."""
+        try:
+            return self._revoke(key, _endings.LOGOUT) != _endings.REPLACED
+        except SessionRotatedError:
+            return False
+
+    def _retire_renewed(self, key: str, successor: str) -> str:
+        # This check follows the creation of the successor, so a logout cannot slip between the two.
+        self.find(key)
+        # The note precedes the revocation, so a logout that finds the key replaced also finds the note.
+        winner = _renewal_notes.claim(self._previous, key, successor)
+        reason = self._revoke(key, _endings.REPLACED)
+        if winner != successor:
+            raise _endings.revoked_error(reason if winner else _endings.LOGOUT)
+        return reason
+
+    def _retire_login(self, key: str, next_user: str | None) -> str:
+        """A change of user logs the previous one out, even if a concurrent request has renewed the key."""
+        try:
+            self.find(key)
+        except SessionGoneError as error:
+            if next_user is not None or not _endings.was_replaced(error):
+                self.end(key, None, _endings.REPLACED)
+                raise
+        return self.end(key, None, _endings.REPLACED)
+
+    def _end_key(self, key: str, loaded: Record | None, reason: str) -> tuple[str, str | None]:
+        """Returns the reason of the earliest revocation, and the key's successor."""
+        try:
+            reason = self._revoke(key, reason)
+        except SessionRotatedError:
+            _endings.end_renewed(_keys.session_id(key), loaded, reason)
+        try:
+            if self._previous.is_in_use:
+                # The claim also stops a renewal in a region that the tombstone has not reached.
+                return reason, _renewal_notes.claim(self._previous, key, None)
+            return reason, _renewal_notes.read(self._previous, key)
+        except PreviousEngineError:
+            # A logout must not report success while a renewed session may live on.
+            if reason == _endings.REPLACED:
+                raise
+            return reason, None
+
+    def _revoke(self, key: str, reason: str) -> str:
+        """Returns the reason of the earliest revocation, or raises `SessionRotatedError`.
 
         Leaves a tombstone, so that neither a stale save nor a concurrent adoption brings the session back.
         """
         is_deleted = self._previous.delete(key)
-        session_id = _keys.session_id(key)
         try:
-            return get_client().revoke(session_id, reason=reason).reason
+            return get_client().revoke(_keys.session_id(key), reason=reason).reason
         except SessionRotatedError:
-            _endings.end_renewed(session_id, loaded, reason)
+            raise
         except SessionGoneError as error:
             if not _endings.has_record(error):
                 self._end_at_old_node(key, reason, is_deleted)

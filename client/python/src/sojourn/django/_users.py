@@ -10,7 +10,7 @@ from asgiref.sync import sync_to_async
 from django.contrib.auth import SESSION_KEY as USER_FIELD
 from django.contrib.sessions.exceptions import SessionInterrupted
 
-from ..errors import InvalidRequestError, SessionGoneError, SojournError, UnavailableError
+from ..errors import InvalidRequestError, NotYetError, SessionGoneError, SojournError, UnavailableError
 from ..models import ErasureReceipt, Receipt, SessionSummary, Wait
 from . import _keys, _requests
 from ._browser import Browser
@@ -37,28 +37,33 @@ def list_sessions(user: Model) -> list[SessionSummary]:
 
 
 def end_all_sessions(user: Model, *, keep: SessionBase | None = None, wait: Wait | None = None) -> Receipt:
-    """Logs a user out in every region. Pass `request.session` as `keep` to exempt the current session."""
+    """Logs a user out in every region. Pass `request.session` as `keep` to exempt the current session.
+
+    If that session has ended, or another request has renewed its key, no session is kept.
+    """
     principal = _principal(user)
     if isinstance(keep, SessionStore):
         # A failed renewal must not prevent the logout.
         with contextlib.suppress(SojournError, SessionInterrupted):
             _renew_if_partitioned(keep)
-    key = None if keep is None else keep.session_key
-    log_out = functools.partial(get_client().end_all_sessions, principal, keep=key and _keys.session_id(key), wait=wait)
-    if (
-        keep is not None
-        and key
-        and (switch := Switch.for_key(key, Records(keep, Browser())))
-        and switch.may_have(key, principal)
-    ):
+    if keep is not None and keep.session_key:
+        # Whoever renewed the key may hold a stolen copy of the cookie, so the renewed session is not kept instead.
+        with contextlib.suppress(SessionGoneError, NotYetError):
+            return _end_others(principal, keep, keep.session_key, wait)
+    return get_client().end_all_sessions(principal, wait=wait)
+
+
+def _end_others(principal: str, keep: SessionBase, key: str, wait: Wait | None) -> Receipt:
+    log_out = functools.partial(get_client().end_all_sessions, principal, keep=_keys.session_id(key), wait=wait)
+    switch = Switch.for_key(key, Records(keep, Browser()))
+    if switch and switch.may_have(key, principal):
         try:
             return log_out(keep_may_be_in_previous_store=True)
         except InvalidRequestError as error:
             if not _requests.is_unknown_field(error):
                 raise
         # An old node can keep only a session that it has.
-        with contextlib.suppress(SessionGoneError):
-            switch.find(key, must_adopt=True)
+        switch.find(key, must_adopt=True)
     return log_out()
 
 
