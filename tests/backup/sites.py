@@ -60,7 +60,9 @@ class Sites(ExitStack):
         self.directory = directory
         self.started: list[Site] = []
 
-    def start(self, config: str = "", releases: tuple[Path, ...] = (), days_ahead: int | None = None, **regions: int) -> Site:
+    def start(
+        self, config: str = "", releases: tuple[Path, ...] = (), days_ahead: int | None = None, **regions: int
+    ) -> Site:
         """Starts a cluster with one node of each release, or with one node of the build under test, in `eu`."""
         releases = releases or (self.binaries,)
         directory = self.directory / f"site-{len(self.started)}"

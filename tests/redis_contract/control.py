@@ -29,6 +29,7 @@ class Effect:
     was_read: bool = False
     was_target_of_delete: bool = False
     was_deleted: bool = False
+    ended_with_removal: bool = False
 
 
 def executed(unit: Unit, replies: list[Reply]) -> list[tuple[Parts, Reply]]:
@@ -50,13 +51,21 @@ def effect_on(key: bytes, existed: bool, steps: list[tuple[Parts, Reply]]) -> Ef
             effect.was_target_of_delete = True
             effect.was_deleted |= reply > 0 if len(command) == 2 else existed
         elif name == "GETDEL":
+            effect.was_target_of_delete = True
             effect.was_deleted |= isinstance(reply, bytes)
         elif name in ("RENAME", "RENAMENX"):
             effect.was_deleted |= reply != 0 and key == command[1] != command[2]
         elif name in ("EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT"):
+            needs_ttl = any(option.upper() in (b"XX", b"GT") for option in command[3:])
+            effect.was_target_of_delete |= not existed and not needs_ttl and int(command[2]) <= 1
             effect.was_deleted |= reply == 1 and int(command[2]) <= 1
         elif name == "GETEX" and len(command) == 4:
+            effect.was_target_of_delete |= command[3] == b"1"
             effect.was_deleted |= isinstance(reply, bytes) and command[3] == b"1"
+        elif name == "SET":
+            effect.ended_with_removal = False
+        elif name in ("HDEL", "SREM") or name.startswith("ZREM"):
+            effect.ended_with_removal |= reply > 0
     return effect
 
 
@@ -69,6 +78,8 @@ class Control:
         self.session_keys = generator.never + generator.if_seen_absent
         self.discards = discards
         self.deletes: Counter[Key] = Counter()
+        # The keys that have lost their last field or member. Sojourn still has their records.
+        self.emptied: set[Key] = set()
 
     def run(self, connection: Connection, unit: Unit) -> list[Reply]:
         names = sorted({key for command in unit.inner or unit.wire for key in keys_of(command)})
@@ -88,6 +99,13 @@ class Control:
                 self.admin("DEL", name)
                 if dump is not None and not effect.was_deleted:
                     self.admin("RESTORE", name, max(expiry, 0), dump, "ABSTTL")
+            if effect.was_deleted or self.admin("EXISTS", name):
+                self.emptied.discard((connection.database, name))
+            elif dump is not None and effect.ended_with_removal:
+                self.emptied.add((connection.database, name))
+        if name_of(unit.wire[0]) in ("FLUSHDB", "FLUSHALL") and replies == ["OK"]:
+            is_one_database = name_of(unit.wire[0]) == "FLUSHDB"
+            self.emptied = {key for key in self.emptied if is_one_database and key[0] != connection.database}
         if name_of(unit.wire[0]) == "SELECT" and replies == ["OK"]:
             connection.database = int(unit.wire[0][1])
         return replies
@@ -103,7 +121,9 @@ class Control:
     ) -> str | None:
         key = (connection.database, name)
         exists = self.admin("EXISTS", name) == 1
-        self.deletes[key] += effect.was_deleted
+        # A logout also counts if its session has yet to arrive, through an import or a restore.
+        may_arrive = not existed and not exists and key not in self.emptied
+        self.deletes[key] += effect.was_deleted or effect.was_target_of_delete and may_arrive
         if name in self.never:
             return "never" if exists and self.deletes[key] else None
         if effect.was_deleted or effect.was_target_of_delete or effect.was_read and not existed:
