@@ -19,6 +19,7 @@ import type { SojournError } from "./errors.js";
 import { prepareToKeep } from "./keep-hooks.js";
 import { renewOrEnd } from "./login.js";
 import type * as options from "./options.js";
+import { sendLogout } from "./request-scope.js";
 import type * as results from "./results.js";
 import { type Call, Rpc } from "./rpc.js";
 import type * as wire from "./wire.js";
@@ -158,16 +159,18 @@ export class Sojourn {
     given: options.EndAllSessionsOptions = {},
   ): Promise<results.EndAllSessionsResult> {
     const { keep, ...rest } = given;
-    const fields = { principal, keepSessionId: keep, ...(keep && (await prepareToKeep(this, keep, principal))) };
-    const call = logoutWrite(`${DIRECTORY}/EndAllSessions`, "non-idempotent", fields, rest);
-    const response = await this.#rpc.inNamespace<wire.EndAllSessionsResponse>(call);
+    const response = await sendLogout({ principal, keep }, async (id) => {
+      const fields = { principal, keepSessionId: id, ...(id && (await prepareToKeep(this, id, principal))) };
+      const call = logoutWrite(`${DIRECTORY}/EndAllSessions`, "non-idempotent", fields, rest);
+      return this.#rpc.inNamespace<wire.EndAllSessionsResponse>(call);
+    });
     return { ...decode.receipt(response), sessionsEnded: response.sessionsEnded };
   }
 
   /** Revokes every session in the namespace. */
   async endNamespace(given: options.WriteOptions & options.WaitOptions = {}): Promise<results.Receipt> {
     const call = logoutWrite(`${DIRECTORY}/EndNamespace`, "non-idempotent", {}, given);
-    return decode.receipt(await this.#rpc.inNamespace(call));
+    return sendLogout({}, async () => decode.receipt(await this.#rpc.inNamespace(call)));
   }
 
   /** Reports which regions have applied an `endSession`, `endAllSessions` or `endNamespace`. */
@@ -181,12 +184,13 @@ export class Sojourn {
   /** Logs a user out globally, and starts to remove their name, devices and session content from every node. */
   async erasePrincipal(principal: string, given: options.WriteOptions = {}): Promise<results.ErasureResult> {
     const write = encode.write(given);
-    const response = await this.#rpc.inNamespace<wire.ErasePrincipalResponse>({
+    const call: Call = {
       path: `${ERASURES}/ErasePrincipal`,
       effect: "non-idempotent",
       message: () => ({ principal, options: write.options }),
       ...write.delivery,
-    });
+    };
+    const response = await sendLogout({ principal }, () => this.#rpc.inNamespace<wire.ErasePrincipalResponse>(call));
     return { ...decode.erasureReceipt(response), sessionsEnded: response.sessionsEnded };
   }
 

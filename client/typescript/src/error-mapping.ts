@@ -61,3 +61,13 @@ export function errorFromWire(wire: WireError): errors.SojournError {
   const { reason, message, metadata, retryAfterMs } = wire;
   return new errorClass({ code, reason, message, metadata, retryAfterMs });
 }
+
+export function isMalformedId(error: unknown): boolean {
+  return error instanceof errors.InvalidRequestError && /^(adopted_)?session_id$/.test(error.metadata.field ?? "");
+}
+
+/** Whether the node works, but lacks the writes that decide whether this one session is valid. */
+export function isSessionUndetermined(error: unknown): boolean {
+  if (error instanceof errors.NotYetError) return true;
+  return error instanceof errors.SojournError && error.reason === "SESSION_INCOMPLETE";
+}

@@ -1,5 +1,6 @@
 // Deals with the session that a login replaces.
 import type { Sojourn } from "./client.js";
+import { isMalformedId, isSessionUndetermined } from "./error-mapping.js";
 import { PartialWriteError, SessionRotatedError } from "./errors.js";
 import type { Login, LoginOptions, RequestOptions } from "./options.js";
 import { endUnderAnyId, ignoreEnded, replaceContent, supportsRenewal } from "./renewal.js";
@@ -13,11 +14,21 @@ export async function renewOrEnd(
 ): Promise<Session | undefined> {
   const { replaces, causalToken, allowStale = true, consistency, durability } = given;
   const request = requestOptions(given);
-  const read = { ...request, causalToken, allowStale, consistency: "local-one" } as const;
-  const previous = await client.get(replaces, read).catch(ignoreEnded);
+  const read = { ...request, causalToken, allowStale, retryLookup: !allowStale, consistency: "local-one" } as const;
+  const revocation = { ...request, reason: "replaced", consistency, durability };
+  // The ID comes from a cookie, and no cookie may block a login.
+  const previous = await client.get(replaces, read).catch(async (error: unknown) => {
+    if (isMalformedId(error)) return undefined;
+    if (!allowStale || !isSessionUndetermined(error)) return ignoreEnded(error);
+    // This takes effect when it reaches the region that has the session.
+    await endUnderAnyId(client, replaces, undefined, revocation).catch((failure: unknown) => {
+      if (!isSessionUndetermined(failure)) throw failure;
+    });
+    return undefined;
+  });
   if (!previous) return undefined;
   if (previous.login?.principal !== login.principal || !canRotate(previous, given)) {
-    await endUnderAnyId(client, replaces, previous, { ...request, reason: "replaced", consistency, durability });
+    await endUnderAnyId(client, replaces, previous, revocation);
     return undefined;
   }
   // The write that follows waits for the requested consistency level.

@@ -151,3 +151,63 @@ test("with nodes that cannot check sessions, the switch works with one warning, 
   assert.deepEqual([await readAll(browsers, after), warn.mock.callCount()], [[ADA, {}], 1]);
   await fails(express.sweepPreviousStore({ client, previous: { store, switchAt: new Date() } }), UsageError);
 });
+
+test("concurrent logins of different users end the session", async (t) => {
+  const { old, before } = await startRollout(t);
+  const becomeBob = ({ session }) => void Object.assign(session, { user: "bob" });
+  for (const url of [before, old]) {
+    for (const [fields, handler] of [
+      [ADA, logIn("ada")],
+      [ADA, becomeBob],
+      [{ cart: 1 }, becomeBob],
+    ]) {
+      const browser = await browserWith(before, fields);
+      const copy = browser.clone();
+      const resume = await browser.pause(before);
+      await copy.write(url, { user: "eve" });
+      await resume(handler);
+      for (const reader of [old, before]) assert.deepEqual(await readAll([browser, copy], reader), [{}, {}]);
+    }
+  }
+});
+
+test("a stale save by the old code does not bring back a removed or replaced user", async (t) => {
+  const { store, client, old, before, after } = await startRollout(t);
+  for (const user of [null, "bob"]) {
+    const browser = await browserWith(before, { ...ADA, cart: 1 });
+    const finish = await browser.clone().begin(old);
+    await browser.write(before, { user });
+    assert.notEqual((await browser.read(old)).user, "ada");
+    await finish({ late: 1 });
+    for (const url of [before, after]) assert.deepEqual(await browser.read(url), { user, cart: 1 });
+    await express.sweepPreviousStore({ client, previous: { store, switchAt: new Date() }, ids: [browser.sessionId] });
+    assert.deepEqual(await browser.read(old), {});
+  }
+});
+
+test("removing the user ends a session that cannot be adopted", async (t) => {
+  const { old, before } = await startRollout(t);
+  t.mock.method(process, "emitWarning", () => {});
+  const browser = await browserWith(before, { ...ADA, large: "x".repeat(300_000) });
+  const finish = await browser.clone().begin(old);
+  await browser.write(before, { user: undefined });
+  await finish({ large: 1 });
+  assert.deepEqual(await browser.read(before), {});
+});
+
+test("removing the user in the middle of a renewal ends the new ID", async (t) => {
+  const { store, client, before } = await startRollout(t);
+  for (const [target, method] of [
+    [store, "set"],
+    [client, "revoke"],
+  ]) {
+    const browser = await browserWith(before, ADA);
+    target[method] = async (...args) => {
+      delete target[method];
+      await browser.clone().write(before, { user: undefined });
+      return target[method](...args);
+    };
+    await browser.visit(before, logIn("ada"));
+    assert.deepEqual(await browser.read(before), {}, method);
+  }
+});

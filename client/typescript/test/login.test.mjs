@@ -80,3 +80,16 @@ test("a partial write reports the new ID, and a rejected one leaves no session",
   await fails(eu.login(user, { replaces: sessionId, set: { a: "x".repeat(300_000) } }), sojourn.LimitExceededError);
   assert.deepEqual(await eu.listSessions(user), []);
 });
+
+test("a malformed ID does not block a login", async () => {
+  for (const replaces of ["", "a b", "é", "A".repeat(999)]) await eu.get((await eu.login("ada", { replaces })).id);
+});
+
+test("a login replaces a session that only an unreachable region has", async () => {
+  const [stranded, created] = await partitioned(async () => {
+    const { id } = await us.login("ada");
+    return [id, (await eu.login("ada", { replaces: id, timeoutMs: 10_000 })).id];
+  });
+  await us.get(created);
+  await fails(us.get(stranded), sojourn.SessionRevokedError);
+});

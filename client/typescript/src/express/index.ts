@@ -1,6 +1,7 @@
 import type { RequestHandler, Response } from "express";
 import session from "express-session";
 import { UsageError } from "../errors.js";
+import { requestScope } from "../request-scope.js";
 import { withHttpStatus } from "../store/callbacks.js";
 import { openRepository, type StoreOptions } from "../store/options.js";
 import { PROOF_FIELD } from "../store/previous-store.js";
@@ -58,7 +59,7 @@ export function sojournSession(options: SojournSessionOptions): RequestHandler {
         store.begin();
         saveBeforeHeaders(response, store, (failure) => next(withHttpStatus(failure)));
       }
-      next(error);
+      requestScope.run(store, () => next(error));
     });
   };
 }

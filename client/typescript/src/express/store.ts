@@ -1,6 +1,7 @@
 import type { CipherKey } from "node:crypto";
 import type { Request } from "express";
 import session from "express-session";
+import type { RequestScope } from "../request-scope.js";
 import { type Callback, notify } from "../store/callbacks.js";
 import { ignoreUnresolved, type Repository } from "../store/repository.js";
 import { COOKIE_ATTRIBUTE, Snapshot } from "../store/snapshot.js";
@@ -25,7 +26,7 @@ export interface MiddlewareSettings {
 type Write = () => Promise<void>;
 
 /** The express-session store of one request. Like any store, it saves a session as it is at the time of the call. */
-export class RequestStore extends session.Store implements Saver {
+export class RequestStore extends session.Store implements Saver, RequestScope {
   /** express-session assigns this. It gives the request an empty session with a new ID. */
   declare generate: (request: Request) => void;
 
@@ -64,6 +65,15 @@ export class RequestStore extends session.Store implements Saver {
     request.session = watchForLogout(request.session, this.#settings.repository.settings.user, () => {
       this.#hasClearedUser = true;
     });
+  }
+
+  get sessionId(): string {
+    return this.#request.sessionID;
+  }
+
+  observeLogout<Result>(principal: string | undefined, send: () => Promise<Result>): Promise<Result> {
+    const tracked = this.#sessions.get(this.sessionId);
+    return tracked && !this.#head ? tracked.observeLogout(principal, send) : send();
   }
 
   override get(id: string, callback: Callback<session.SessionData | null>): void {

@@ -1,4 +1,6 @@
 import { SessionEndedError, UsageError } from "../errors.js";
+import { identityOf } from "../store/admission.js";
+import { hasSameLogin, proveLogout, renewAfterLogout } from "../store/own-logout.js";
 import type { Repository } from "../store/repository.js";
 import type { Snapshot } from "../store/snapshot.js";
 import type { Renewal, Stored } from "../store/stored.js";
@@ -16,6 +18,8 @@ export class TrackedSession {
   isRetired = false;
   /** Present from the `regenerate` of a logged-in session until its first save. */
   renewal: Renewal | undefined;
+  /** Present if a logout that this request sent has ended the session. */
+  #proofAfterLogout: string | undefined;
 
   constructor(
     readonly repository: Repository,
@@ -64,6 +68,16 @@ export class TrackedSession {
     this.#retire();
   }
 
+  /** Calls `send`, and notes whether that logout is the one that ended this session. */
+  async observeLogout<Result>(principal: string | undefined, send: () => Promise<Result>): Promise<Result> {
+    const { repository, stored } = this;
+    const user = stored && identityOf(stored.snapshot, repository.settings.user).login?.principal;
+    if (!user || user !== (principal ?? user) || !(await hasSameLogin(repository, stored))) return send();
+    const result = await send();
+    this.#proofAfterLogout = await proveLogout(repository, this.id, user);
+    return result;
+  }
+
   /** Returns `undefined` if nobody is logged in. */
   planRenewal(): Renewal | undefined {
     const { stored: previous, userAgent } = this;
@@ -73,7 +87,9 @@ export class TrackedSession {
 
   /** Returns `undefined` if `regenerate` must end the session instead. */
   async renew(planned: Renewal, generateId: () => string): Promise<Renewal | undefined> {
-    const renewal = await this.repository.renew(planned, generateId);
+    const renewal = this.#proofAfterLogout
+      ? renewAfterLogout(this.repository, planned, this.#proofAfterLogout)
+      : await this.repository.renew(planned, generateId);
     if (renewal?.save) this.#retire();
     return renewal;
   }

@@ -2,11 +2,12 @@
 import { createHash } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 import type { Sojourn } from "../client.js";
+import { isMalformedId } from "../error-mapping.js";
 import { InvalidRequestError, NotYetError, SessionNotFoundError, SojournError } from "../errors.js";
 import type { CheckPreviousSessionOptions, CreateOptions } from "../options.js";
 import type { Session } from "../results.js";
 import type { Snapshot } from "./snapshot.js";
-import { isMalformedId, type Stored, type StoreSettings } from "./stored.js";
+import type { Stored, StoreSettings } from "./stored.js";
 import type { UserSelector } from "./user.js";
 
 const CLAIMS = ["oidc_sid", "oidc_sub", "oidc_iss"];

@@ -1,4 +1,5 @@
-import { ConflictError, NotYetError, SessionNotFoundError, SojournError } from "../errors.js";
+import { isMalformedId, isSessionUndetermined } from "../error-mapping.js";
+import { ConflictError, SessionNotFoundError } from "../errors.js";
 import type { CreateOptions, Login } from "../options.js";
 import { endSiblings, endUnderAnyId, ignoreEnded, supportsRenewal, wasJustRenewed } from "../renewal.js";
 import type { Session } from "../results.js";
@@ -9,15 +10,7 @@ import { rotate, saveRotated } from "./rotation.js";
 import { Save } from "./save.js";
 import { createSibling } from "./sibling.js";
 import type { Snapshot } from "./snapshot.js";
-import {
-  fromSession,
-  isMalformedId,
-  type Renewal,
-  type Stored,
-  type StoreSettings,
-  toLogin,
-  toStored,
-} from "./stored.js";
+import { fromSession, type Renewal, type Stored, type StoreSettings, toLogin, toStored } from "./stored.js";
 
 export interface LoadOptions {
   touch?: boolean;
@@ -27,10 +20,11 @@ export interface LoadOptions {
   userAgent?: string;
 }
 
+export type Adoption = Pick<CreateOptions, "switchedAtMs" | "loginProof">;
+
 /** Whether a load failed because of this one session, which may still be alive. Other sessions work. */
 export function isUnresolved(error: unknown): boolean {
-  if (error instanceof NotYetError || error instanceof PreviousStoreError) return true;
-  return error instanceof SojournError && error.reason === "SESSION_INCOMPLETE";
+  return isSessionUndetermined(error) || error instanceof PreviousStoreError;
 }
 
 export function ignoreUnresolved(error: unknown): void {
@@ -60,12 +54,7 @@ export class Repository {
     }
   }
 
-  async create(
-    id: string,
-    current: Snapshot,
-    userAgent?: string,
-    adoption?: Pick<CreateOptions, "switchedAtMs" | "loginProof">,
-  ): Promise<Stored> {
+  async create(id: string, current: Snapshot, userAgent?: string, adoption?: Adoption): Promise<Stored> {
     const { client, user, absoluteTimeoutMs } = this.settings;
     const created = await createOrAdopt(client, {
       id,

@@ -1,6 +1,5 @@
 // What the stores remember about a session between loading and saving it.
 import type { Sojourn } from "../client.js";
-import { InvalidRequestError } from "../errors.js";
 import type { Login } from "../options.js";
 import type { Session } from "../results.js";
 import { COOKIE_ATTRIBUTE, RESERVED_PREFIX, type SessionData, Snapshot } from "./snapshot.js";
@@ -50,10 +49,6 @@ export interface Renewal {
   renewed?: Stored;
   /** Saves the same user under the new ID. Absent if their login has ended. */
   save?: (id: string, current: Snapshot) => Promise<Stored | undefined>;
-}
-
-export function isMalformedId(error: unknown): boolean {
-  return error instanceof InvalidRequestError && /^(adopted_)?session_id$/.test(error.metadata.field ?? "");
 }
 
 export function toStored(session: Session, snapshot: Snapshot): Stored {

@@ -12,7 +12,7 @@ import { ignoreEnded, RENEWED_REASON, wasJustRenewed } from "../renewal.js";
 import { checkAdmission, hasSameIdentity, identityOf, ignoreUnknown, isUnknownId, isUnsupported } from "./admission.js";
 import { type PreviousStore, PreviousStoreError } from "./previous-store.js";
 import { noteNewId, readNewIds } from "./renewal-notes.js";
-import { isUnresolved, type LoadOptions, Repository } from "./repository.js";
+import { type Adoption, isUnresolved, type LoadOptions, Repository } from "./repository.js";
 import { Snapshot } from "./snapshot.js";
 import type { Renewal, Stored, StoreSettings } from "./stored.js";
 
@@ -60,30 +60,37 @@ export class SwitchingRepository extends Repository {
     return found ?? super.load(id, { touch: options.touch });
   }
 
-  override async create(id: string, snapshot: Snapshot, userAgent?: string): Promise<Stored> {
-    if (this.#hasSwitched) return super.create(id, snapshot, userAgent);
-    const loginProof = await this.#issueProof(this.#userOf(snapshot));
+  override async create(id: string, snapshot: Snapshot, userAgent?: string, adoption?: Adoption): Promise<Stored> {
+    if (this.#hasSwitched) return super.create(id, snapshot, userAgent, adoption);
+    const loginProof = adoption ? adoption.loginProof : await this.#issueProof(this.#userOf(snapshot));
+    const created = { id, snapshot, loginProof };
+    if (adoption) await checkAdmission(this.settings, created);
     // A login must work while the previous store is down.
-    return this.#savePrevious({ id, snapshot, loginProof }).catch(() => super.create(id, snapshot, userAgent));
+    return this.#savePrevious(created).catch(() => super.create(id, snapshot, userAgent, adoption));
   }
 
   override async save(loaded: Stored, current: Snapshot, userAgent?: string): Promise<Stored | undefined> {
     const { id } = loaded;
     if (loaded.session) return super.save(loaded, current, userAgent);
     const loadedUser = this.#userOf(loaded.snapshot);
-    const keepsUser = loadedUser !== "" && loadedUser === this.#userOf(current);
-    const isLogin = !keepsUser && !hasSameIdentity(loaded.snapshot, current, this.settings.user);
+    const wantedUser = this.#userOf(current);
+    if (loadedUser && loadedUser !== wantedUser) return this.#displaceUser(loaded, current, userAgent);
+    const isLogin = !loadedUser && !hasSameIdentity(loaded.snapshot, current, this.settings.user);
     // The proof comes first, so the load sees every logout that the proof would excuse.
-    const newProof = isLogin ? await this.#issueProof(this.#userOf(current)) : undefined;
+    const newProof = isLogin ? await this.#issueProof(wantedUser) : undefined;
     const unchecked = isLogin || this.#hasSwitched ? undefined : await this.#loadPrevious(id);
     const latest = unchecked ?? (await this.load(id, { userAgent }));
     if (latest.session) return super.save(loaded, current, userAgent, latest);
+    const latestUser = this.#userOf(latest.snapshot);
     // The user has left the session, and this stale write would bring them back.
-    if (loadedUser && loadedUser !== this.#userOf(latest.snapshot)) return undefined;
+    if (loadedUser && loadedUser !== latestUser) return undefined;
+    if (wantedUser && latestUser && wantedUser !== latestUser) return this.#displaceUser(loaded, current, userAgent);
     // This writes there and then reads here, and an adoption does the reverse, so one of them sees the other.
     const saved = await this.#savePrevious({ id, snapshot: current, loginProof: newProof ?? loaded.loginProof });
     const adopted = await this.#deleteIfEnded(id, super.load(id).catch(ignoreUnknown));
-    return adopted ? super.save(loaded, current, userAgent, adopted) : saved;
+    if (!adopted) return saved;
+    if (this.#userOf(adopted.snapshot) !== latestUser) await this.#previous.destroy(id).catch(ignore);
+    return super.save(loaded, current, userAgent, adopted);
   }
 
   override touch(loaded: Stored, data: object): Promise<void> {
@@ -109,7 +116,11 @@ export class SwitchingRepository extends Repository {
       if (!isUnresolved(error)) ignoreEnded(error);
       return planned;
     }
-    if (this.#userOf(latest.snapshot) !== principal) return planned;
+    if (this.#userOf(latest.snapshot) !== principal) {
+      // The browser keeps the old ID, which must not show it another user.
+      await this.end(previous.id, latest, "replaced");
+      return planned;
+    }
     if (!latest.session) return this.#renewPrevious(planned, generateId(), latest);
     return super.renew({ ...planned, previous: { ...previous, session: latest.session } }, generateId);
   }
@@ -123,11 +134,39 @@ export class SwitchingRepository extends Repository {
       return causalToken;
     }
     const { causalToken, hasTombstone } = await this.#revokeUnadopted(id, reason);
-    const newIds = await readNewIds(this.#previous, id).catch(() => []);
-    for (const newId of newIds) await this.end(newId, undefined, reason);
+    await this.#endRenewals(id, reason);
     // Instances with the old code see only the deletion.
     await (this.#hasSwitched && hasTombstone ? attempt : deletion);
     return causalToken;
+  }
+
+  /**
+   * Saves a write that removes or replaces a user. The previous store cannot reject the stale write that would bring
+   * them back, so the session moves to Sojourn first, even before the switch.
+   */
+  async #displaceUser(loaded: Stored, current: Snapshot, userAgent: string | undefined): Promise<Stored | undefined> {
+    const { id } = loaded;
+    let saved: Stored | undefined;
+    try {
+      const found = await this.load(id, { userAgent });
+      saved = await super.save(loaded, current, userAgent, found.session ? found : await this.#adopt(found, userAgent));
+    } catch (error) {
+      if (error instanceof SessionEndedError) throw error;
+      // No failure may defeat the logout.
+      await this.end(id, undefined, "logout");
+      if (this.#userOf(current) || !(error instanceof PreviousStoreError)) throw error;
+      return undefined;
+    }
+    await this.#endRenewals(id, "logout");
+    // Instances with the old code see only the deletion.
+    const deletion = this.#previous.destroy(id);
+    await (this.#hasSwitched ? deletion.catch(ignore) : deletion);
+    return saved;
+  }
+
+  async #endRenewals(id: string, reason: string): Promise<void> {
+    const newIds = await readNewIds(this.#previous, id).catch(() => []);
+    for (const newId of newIds) await this.end(newId, undefined, reason);
   }
 
   async #find(id: string, options: LoadOptions): Promise<Stored | undefined> {
@@ -185,8 +224,10 @@ export class SwitchingRepository extends Repository {
       .set(renewed)
       .then(() => noteNewId(this.#previous, previous.id, id))
       .catch(ignore);
-    // This writes the note and then reads the tombstone, and a logout does the reverse, so one of them sees the other.
-    const { firstReason } = await this.#revokeUnadopted(previous.id, RENEWED_REASON);
+    // This writes the note and then reads Sojourn, and a logout does the reverse, so one of them sees the other.
+    const adopted = await super.load(previous.id).catch(ignoreUnknown).catch(ignoreEnded);
+    // An adopted session has an owner only after a change of user.
+    const { firstReason } = await this.#revokeUnadopted(previous.id, adopted?.owner ? "replaced" : RENEWED_REASON);
     await this.#previous.destroy(previous.id).catch(ignore);
     if (firstReason !== RENEWED_REASON) return { ...planned, renewed };
     const save = (_: string, snapshot: Snapshot): Promise<Stored | undefined> =>
