@@ -123,6 +123,7 @@ enum Operation {
 }
 
 impl Operation {
+    const REVOCATIONS: [Self; 2] = [Self::Revoke, Self::PipelinedRevoke];
     const ALL: [Self; 14] = [
         Self::Get,
         Self::BatchGet,
@@ -325,6 +326,12 @@ async fn every_operation_rejects_invalid_sessions_and_changes_nothing() {
 
     for operation in Operation::ALL {
         for (case, target, reason, detail) in &inputs {
+            // These requests leave a tombstone, so the next test covers them.
+            if Operation::REVOCATIONS.contains(&operation)
+                && matches!(*case, "an unknown id" | "another namespace")
+            {
+                continue;
+            }
             let result = api.execute(operation, target).await;
             let is_accepted = match *case {
                 "an unknown id" | "another namespace" | "replaced" => operation == Operation::Watch,
@@ -368,6 +375,24 @@ async fn every_operation_rejects_invalid_sessions_and_changes_nothing() {
         // A session that a global logout has ended can still be revoked individually.
         assert!(reported.iter().filter(|event| event.key == before.feed_key).count() <= 1, "{reported:?}");
         assert!(other_changed_keys.len() <= 1, "{reported:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revoking_unknown_id_leaves_tombstone_only_in_its_namespace() {
+    let cluster = SharedCluster::get();
+    let client = cluster.client("eu").await;
+    let api = ServiceClients::connect(&cluster, "eu").await;
+    for operation in Operation::REVOCATIONS {
+        let live = create_session_for(&client, "ada").await;
+        let before = client.get(shop(), &live).await.unwrap().session;
+        let unknown = SessionTarget::new("unknown-ids", live.reveal());
+
+        let (reason, _) = api.execute(operation, &unknown).await.unwrap_err();
+        assert_eq!(reason, "SESSION_NOT_FOUND", "{operation:?}");
+        let (reason, _) = api.execute(Operation::Get, &unknown).await.unwrap_err();
+        assert_eq!(reason, "SESSION_REVOKED", "{operation:?}");
+        assert_eq!(client.get(shop(), &live).await.unwrap().session, before);
     }
 }
 
