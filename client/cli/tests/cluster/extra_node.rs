@@ -135,7 +135,10 @@ async fn joining_node_never_reports_existing_session_as_not_found() {
     let mut passes_after = 0;
     while passes_after < 2 {
         assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for the new node to serve");
-        let serves = is_extra_node_serving(&client).await;
+        // Another node can report the new layout before the new node has applied it and become ready.
+        let probe = get_session(&node, &ids[0]).await.err().map(|status| status.code());
+        assert_ne!(probe, Some(Code::NotFound));
+        let serves = probe.is_none() && is_extra_node_serving(&client).await;
         let responses = stream::iter(&ids).map(|id| get_session(&node, id)).buffer_unordered(64);
         let rejected: Vec<Status> = responses.filter_map(|response| async { response.err() }).collect().await;
         let unknown = rejected.iter().filter(|status| status.code() == Code::NotFound).count();
