@@ -55,7 +55,7 @@ async fn start_node_with_clock() -> (TestCluster, TestNode, RedisClient, Arc<Adv
     let test_clock = Arc::new(AdvanceableClock::default());
     let env = Environment { clock: test_clock.clone(), ..Environment::real() };
 
-    // One test advances the runtime's clock by 15 minutes. With the default timeout, an in-flight write would
+    // Some tests advance the runtime's clock by 10 minutes. With the default timeout, an in-flight write would
     // then look like a stalled disk.
     let engine = "[engine]\nsweep_interval_ms = 500\ndisk_timeout_ms = 3600000\n";
     let node = cluster.start_with_env(env, 0, &format!("{engine}{}", redis_listen_config(&address))).await;
@@ -167,7 +167,8 @@ async fn key_without_ttl_stays_logged_out_after_the_logout_record_expires() {
 
 /// Needs a single-threaded runtime, because only that kind can advance the Tokio clock that schedules the pass.
 async fn start_daily_pass(redis: &mut RedisClient) {
-    for _ in 0..15 {
+    // The pass starts after ten minutes. A further jump would exceed the deadline of one of its writes, and abort it.
+    for _ in 0..10 {
         tokio::time::pause();
         tokio::time::advance(Duration::from_secs(61)).await;
         tokio::time::resume();
