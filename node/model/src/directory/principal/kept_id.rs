@@ -14,9 +14,9 @@ use crate::session::{
     SessionIdStatus, SessionView, VersionVector,
 };
 
-#[doc(hidden)]
 impl Principal {
     /// Unstable. Limits the exemption of the session `key` in `logout` to `id`, and the IDs that are rotated from it.
+    #[doc(hidden)]
     pub fn limit_exemption_to_id(
         logout: &mut Changes,
         logout_id: [u8; 16],
@@ -31,6 +31,7 @@ impl Principal {
 
     /// Unstable. Returns whether a logout has kept the session `key`, but only for another ID than `presented`. Without
     /// one, returns whether it has kept none of the IDs that the session still accepts.
+    #[doc(hidden)]
     pub fn has_kept_another_id(
         &self,
         key: Key,
