@@ -13,6 +13,21 @@ static_resources:
                 # Pass the browser's address to the application in X-Forwarded-For.
                 use_remote_address: true
                 http_filters:
+                  # Optional sticky routing, for pages that each application server caches locally. The cookie reveals the
+                  # server's address. A hash ring does not, but it also moves other servers' browsers when one server fails.
+                  - name: envoy.filters.http.stateful_session
+                    typed_config:
+                      "@type": type.googleapis.com/envoy.extensions.filters.http.stateful_session.v3.StatefulSession
+                      session_state:
+                        name: envoy.http.stateful_session.cookie
+                        typed_config:
+                          "@type": type.googleapis.com/envoy.extensions.http.stateful_session.cookie.v3.CookieBasedSessionState
+                          cookie:
+                            name: affinity
+                            path: /reports/
+                            attributes:
+                              - {name: Secure}
+                              - {name: SameSite, value: Lax}
                   - name: envoy.filters.http.router
                     typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.http.router.v3.Router}
                 route_config:
@@ -23,26 +38,11 @@ static_resources:
                       retry_policy:
                         retry_on: connect-failure
                         num_retries: 2
-                        # Adjacent hash ring entries often belong to the same server, so allow many attempts.
                         host_selection_retry_max_attempts: 20
                         retry_host_predicate:
                           - name: envoy.retry_host_predicates.previous_hosts
                             typed_config: {"@type": type.googleapis.com/envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
                       routes:
-                        # Optional sticky routing, for pages that each application server caches locally.
-                        - match: {prefix: /reports/}
-                          route:
-                            cluster: applications
-                            hash_policy:
-                              - cookie:
-                                  name: affinity
-                                  path: /reports/
-                                  # Envoy sets the cookie if it is missing. It lasts until the browser closes.
-                                  ttl: 0s
-                                  attributes:
-                                    - {name: HttpOnly}
-                                    - {name: Secure}
-                                    - {name: SameSite, value: Lax}
                         - match: {prefix: /}
                           route: {cluster: applications}
   clusters:
@@ -50,8 +50,6 @@ static_resources:
       # Re-resolve DNS names, because server addresses can change.
       type: STRICT_DNS
       connect_timeout: 3s
-      # Route by the hash of the affinity cookie, or randomly on routes that do not use it.
-      lb_policy: RING_HASH
       # Use any path that returns 200 while the application is healthy.
       health_checks:
         - http_health_check: {path: /health}
