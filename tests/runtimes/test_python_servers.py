@@ -35,7 +35,8 @@ def test_every_request_gets_its_own_session(cluster: Cluster, stack: ExitStack, 
     }
     network = stack.enter_context(closing(Wan(one_way_seconds=0.005)))
     env = {
-        "SOJOURN_URL": f"http://127.0.0.1:{network.route(cluster.nodes[0].api_port)}",
+        # A host name also tests the resolver's threads.
+        "SOJOURN_URL": f"http://localhost:{network.route(cluster.nodes[0].api_port)}",
         "SOJOURN_API_KEY": cluster.api_key,
         "SOJOURN_NAMESPACE": NAMESPACE,
         "PYTHONPATH": f"{PACKAGE / 'src'}:{Path(__file__).parent}",

@@ -1,12 +1,18 @@
-"""No address or node uses up a request's deadline."""
+"""No resolver, address or node uses up a request's deadline."""
 
+import os
 import socket
+import threading
 from contextlib import ExitStack
+from unittest import mock
 
 import pytest
-from support import EU
+from support import DEADLINE_S, EU
+
+import sojourn
 
 SILENT = "127.0.0.2"
+NAMED_EU = EU.replace("127.0.0.1", "localhost")
 
 
 @pytest.fixture(params=["drops packets", "hangs"])
@@ -43,3 +49,75 @@ def test_a_deadline_below_the_attempt_timeout_reaches_the_second_node(connect, e
 def test_a_logout_that_waits_for_regions_reaches_the_second_node(connect, silent_address):
     client = connect([f"http://{silent_address}", EU], attempt_timeout=0.2)
     assert client.end_all_sessions("ada", wait="all").pending_regions == []
+
+
+class Resolver:
+    """Hangs on each lookup of `localhost` with the port `hanging_port`, until the test ends."""
+
+    def __init__(self, hanging_port):
+        self.hanging_port = hanging_port
+        self.hanging = []
+        self.released = threading.Event()
+        self.resolve = socket.getaddrinfo
+
+    def __call__(self, host, port, family=0, type=0, proto=0, flags=0):
+        if (host, port) == ("localhost", self.hanging_port) and not flags & socket.AI_NUMERICHOST:
+            self.hanging.append(host)
+            assert self.released.wait(DEADLINE_S / 4), "the client waited for the resolver"
+        return self.resolve(host, port, family, type, proto, flags)
+
+
+@pytest.fixture
+def resolver(proxy):
+    with mock.patch("socket.getaddrinfo", Resolver(proxy.server_port)) as resolver:
+        yield resolver
+        resolver.released.set()
+
+
+@pytest.fixture
+def named_proxy(proxy):
+    return f"http://localhost:{proxy.server_port}"
+
+
+def test_a_hanging_resolver_leaves_time_for_the_next_name(connect, resolver, named_proxy):
+    connect([named_proxy, NAMED_EU], attempt_timeout=0.2).end_all_sessions("ada")
+    assert resolver.hanging
+
+
+def test_requests_share_a_hanging_lookup_and_keep_their_deadlines(connect, resolver, named_proxy):
+    client = connect(named_proxy)
+    for _ in range(5):
+        with pytest.raises(sojourn.UnavailableError):
+            client.create(timeout=0.05)
+    assert len(resolver.hanging) == 1
+    resolver.released.set()
+    client.create()
+
+
+def test_the_last_addresses_serve_while_the_resolver_hangs(connect, proxy, resolver, named_proxy):
+    client = connect(named_proxy, attempt_timeout=0.4)
+    with mock.patch.object(resolver, "hanging_port", None):
+        session = client.create()
+    proxy.faults = ["drop"]
+    client.get(session.id)
+    assert resolver.hanging
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_child_process_does_not_wait_for_its_parents_lookup(resolver, named_proxy):
+    with sojourn.Client(named_proxy) as client:
+        with pytest.raises(sojourn.UnavailableError):
+            client.create(timeout=0.2)
+        if (child := os.fork()) == 0:
+            try:
+                resolver.hanging_port = None
+                client.create()
+                os._exit(0)
+            finally:
+                os._exit(1)
+    assert os.waitpid(child, 0)[1] == 0
+
+
+def test_a_process_that_cannot_start_threads_resolves_names(connect):
+    with mock.patch.object(threading.Thread, "start", side_effect=RuntimeError):
+        connect(NAMED_EU).create()

@@ -5,18 +5,9 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from typing import Any
 
 from ._config import Endpoint
 from ._steps import Attempt
-
-_AddressInfo = tuple[Any, ...]
-
-
-def _address(info: _AddressInfo) -> str:
-    """Formats a result of `getaddrinfo`. A link-local IPv6 address needs its scope."""
-    host, _port, *flow_and_scope = info[4]
-    return f"{host}%{flow_and_scope[1]}" if any(flow_and_scope[1:]) else str(host)
 
 
 class Addresses:
@@ -25,10 +16,10 @@ class Addresses:
     def __init__(self) -> None:
         self._failed_at: dict[Endpoint, dict[str, float]] = {}
 
-    def in_order(self, attempt: Attempt, resolved: Iterable[_AddressInfo]) -> Iterator[tuple[str, Attempt]]:
+    def in_order(self, attempt: Attempt, resolved: Iterable[str]) -> Iterator[tuple[str, Attempt]]:
         """Yields each address with its share of the time to connect. Asking for the next one records a failure."""
         known = self._failed_at.get(attempt.node, {})
-        failed_at = {address: known.get(address, 0) for address in map(_address, resolved)}
+        failed_at = {address: known.get(address, 0) for address in resolved}
         ordered = sorted(failed_at, key=failed_at.__getitem__)
         self._failed_at[attempt.node] = failed_at
         for address in ordered:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import socket
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
 
 from . import _directory, _http, _sessions, _tokens
@@ -101,8 +100,8 @@ class AsyncClient(ClientCore[_PoolByLoop]):
         if connection is not None:
             return await self._exchange(connection, attempt)
         try:
-            resolved = await _resolve(attempt)
-        except (OSError, asyncio.TimeoutError) as error:
+            resolved = await self._resolver.get().resolve_async(attempt)
+        except OSError as error:
             return _http.not_sent(error)
         outcome: Outcome = _http.NO_ADDRESS
         for address, share in self._addresses.in_order(attempt, resolved):
@@ -123,13 +122,3 @@ class AsyncClient(ClientCore[_PoolByLoop]):
             for suspect in idle.drain(attempt.node):
                 await suspect.aclose()
         return outcome
-
-
-async def _resolve(attempt: Attempt) -> Sequence[tuple[Any, ...]]:
-    node = attempt.node
-    try:
-        # An IP address must not wait for the event loop's thread pool, which may be busy or lost in a fork.
-        return socket.getaddrinfo(node.host, node.port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
-    except socket.gaierror:
-        lookup = asyncio.get_running_loop().getaddrinfo(node.host, node.port, type=socket.SOCK_STREAM)
-        return await asyncio.wait_for(lookup, _http.time_left(attempt.connect_deadline))

@@ -16,6 +16,7 @@ from ._causal import CausalTokens
 from ._encode import Message
 from ._fork import ProcessLocal
 from ._nodes import Nodes
+from ._resolver import Resolver
 from ._retry import RetryingRequest, RetrySettings
 from ._steps import Steps
 from .errors import ConfigurationError, ConsistencyNotReachedError, InvalidResponseError
@@ -61,6 +62,7 @@ class ClientCore(ABC, Generic[Pool]):
         self._scope = Scope(config.namespace(namespace), CausalTokens())
         self._tls = config.tls_context(ca_file, endpoints)
         self._nodes = Nodes(endpoints)
+        self._resolver = ProcessLocal(Resolver)
         self._addresses = Addresses()
         self._pool = ProcessLocal(self._create_pool)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import socket
 import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar, cast
@@ -105,7 +104,7 @@ class Client(ClientCore[_http.IdleConnections[BlockingConnection]]):
 
     def _connect(self, attempt: Attempt) -> BlockingConnection | Failure:
         try:
-            resolved = socket.getaddrinfo(attempt.node.host, attempt.node.port, type=socket.SOCK_STREAM)
+            resolved = self._resolver.get().resolve(attempt)
         except OSError as error:
             return _http.not_sent(error)
         failure = _http.NO_ADDRESS
