@@ -9,13 +9,13 @@ use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 use tokio::time::Instant;
 
-use crate::transport::{Connector, TcpConnector};
+use crate::transport::Connector;
 
 /// The client's network connector and source of randomness. The default uses TCP and the operating system's
 /// randomness. Tests and simulations can supply their own.
 #[derive(Clone)]
 pub struct Environment {
-    pub(crate) connector: Arc<dyn Connector>,
+    pub(crate) custom_connector: Option<Arc<dyn Connector>>,
     rng: Arc<Mutex<StdRng>>,
 }
 
@@ -23,19 +23,19 @@ impl Environment {
     /// Creates an environment that uses TCP and the operating system's randomness.
     #[must_use]
     pub fn real() -> Self {
-        Self { connector: Arc::new(TcpConnector), rng: Arc::new(Mutex::new(StdRng::from_os_rng())) }
+        Self { custom_connector: None, rng: Arc::new(Mutex::new(StdRng::from_os_rng())) }
     }
 
     /// Creates an environment with a custom connector and a fixed random seed, for reproducible runs.
     #[must_use]
     pub fn simulated(connector: Arc<dyn Connector>, seed: u64) -> Self {
-        Self { connector, rng: Arc::new(Mutex::new(StdRng::seed_from_u64(seed))) }
+        Self { custom_connector: Some(connector), rng: Arc::new(Mutex::new(StdRng::seed_from_u64(seed))) }
     }
 
     /// Replaces the connector that opens connections to nodes.
     #[must_use]
     pub fn with_connector(mut self, connector: Arc<dyn Connector>) -> Self {
-        self.connector = connector;
+        self.custom_connector = Some(connector);
         self
     }
 

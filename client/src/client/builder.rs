@@ -122,7 +122,7 @@ impl ClientBuilder {
             files.push(FollowedFile::load(path, &mut credentials, TlsCredentials::set_crls)?);
         }
         let environment = environment.unwrap_or_else(Environment::real);
-        let dialer = Dialer::new(&config, authentication, credentials, environment.connector.clone());
+        let dialer = Dialer::new(&config, authentication, credentials, environment.custom_connector.clone());
         let client = Client::start(config, environment, dialer).await?;
         for file in files {
             runtime::spawn(file.follow(Arc::downgrade(&client.inner)));

@@ -38,16 +38,24 @@ pub(super) async fn fetch_initial_layout(
     // However short the deadline is, a silent endpoint leaves time for the next one.
     let share_ms = config.request_timeout_ms.div_ceil(if channels.len() > 1 { 2 } else { 1 });
     let attempt_timeout = Duration::from_millis(config.connect_timeout_ms.min(share_ms).into());
-    let try_endpoint = |channel| async move {
+    let try_endpoint = |channel: Channel| async move {
         let response = async {
             if dialer.uses_api_key() {
-                urls::check_api_key(channel, &config.endpoints).await
+                urls::check_api_key(channel.clone(), &config.endpoints).await
             } else {
-                fetch_layout_from_endpoint(channel, config.region.as_deref(), config.message_bytes_max).await
+                fetch_layout_from_endpoint(
+                    channel.clone(),
+                    config.region.as_deref(),
+                    config.message_bytes_max,
+                )
+                .await
             }
         };
         let attempt_deadline = runtime::now() + attempt_timeout;
         let result = tokio::time::timeout_at(deadline.min(attempt_deadline), response).await;
+        if let (Err(_), Channel::Url(silent)) = (&result, &channel) {
+            silent.reconnect();
+        }
         result.unwrap_or(Err(Error::DeadlineExceeded)).map_err(AttemptError::classify_endpoint_error)
     };
     let rounds = RetryLimits {

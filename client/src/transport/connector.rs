@@ -1,4 +1,4 @@
-//! The pluggable byte stream below the TLS layer, and its default TCP implementation.
+//! The pluggable byte stream below the TLS layer, and a TCP implementation.
 
 use std::io;
 
@@ -16,7 +16,7 @@ pub trait Connector: Send + Sync + 'static {
     fn connect<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>>;
 }
 
-/// The default connector, which uses TCP. If a host name resolves to several addresses, it uses the first one
+/// A TCP connector for custom ones to wrap. If a host name resolves to several addresses, it uses the first one
 /// that accepts the connection and does not wait for unresponsive ones.
 #[derive(Clone, Copy, Debug)]
 pub struct TcpConnector;

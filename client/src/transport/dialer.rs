@@ -14,6 +14,7 @@ use tokio_rustls::TlsConnector;
 use tonic::transport::{self, Endpoint, Uri};
 use tower::service_fn;
 
+use super::addresses::{AbandonedAddresses, FailoverConnector};
 use super::channel::{ApiKey, Channel};
 use super::connector::{Connection, Connector};
 use super::identity::ExpectedNodeIdentity;
@@ -38,7 +39,8 @@ pub(crate) enum Authentication {
 
 /// Creates gRPC channels to nodes.
 pub(crate) struct Dialer {
-    connector: Arc<dyn Connector>,
+    custom_connector: Option<Arc<dyn Connector>>,
+    abandoned_addresses: AbandonedAddresses,
     authentication: Authentication,
     credentials: watch::Sender<TlsCredentials>,
     cluster_id: String,
@@ -51,10 +53,11 @@ impl Dialer {
         config: &ClientConfig,
         authentication: Authentication,
         credentials: TlsCredentials,
-        connector: Arc<dyn Connector>,
+        custom_connector: Option<Arc<dyn Connector>>,
     ) -> Self {
         Self {
-            connector,
+            custom_connector,
+            abandoned_addresses: AbandonedAddresses::default(),
             authentication,
             credentials: watch::Sender::new(credentials),
             cluster_id: config.cluster_id.clone(),
@@ -82,7 +85,10 @@ impl Dialer {
         let target = self.address_overrides.get(address).map_or(address, String::as_str);
         let route = |security| {
             Arc::new(Route {
-                connector: self.connector.clone(),
+                connector: self
+                    .custom_connector
+                    .clone()
+                    .unwrap_or_else(|| Arc::new(FailoverConnector::new(self.abandoned_addresses.clone()))),
                 credentials: self.credentials.subscribe(),
                 timeout: self.connect_timeout,
                 target: target.to_owned(),

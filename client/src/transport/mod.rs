@@ -1,5 +1,6 @@
 //! Connections to nodes, in three layers: a byte stream, TLS and gRPC.
 
+mod addresses;
 mod channel;
 mod connector;
 mod dialer;
