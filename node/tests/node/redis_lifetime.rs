@@ -55,7 +55,7 @@ async fn start_node_with_clock() -> (TestCluster, TestNode, RedisClient, Arc<Adv
     let test_clock = Arc::new(AdvanceableClock::default());
     let env = Environment { clock: test_clock.clone(), ..Environment::real() };
 
-    // Some tests advance the runtime's clock by 10 minutes. With the default timeout, an in-flight write would
+    // Some tests advance the runtime's clock by minutes or hours. With the default timeout, an in-flight write would
     // then look like a stalled disk.
     let engine = "[engine]\nsweep_interval_ms = 500\ndisk_timeout_ms = 3600000\n";
     let node = cluster.start_with_env(env, 0, &format!("{engine}{}", redis_listen_config(&address))).await;
@@ -167,13 +167,17 @@ async fn key_without_ttl_stays_logged_out_after_the_logout_record_expires() {
 
 /// Needs a single-threaded runtime, because only that kind can advance the Tokio clock that schedules the pass.
 async fn start_daily_pass(redis: &mut RedisClient) {
-    // The pass starts after ten minutes. A further jump would exceed the deadline of one of its writes, and abort it.
+    // The pass starts after ten minutes. A further jump would exceed the deadline of one of its writes, and delay it.
     for _ in 0..10 {
-        tokio::time::pause();
-        tokio::time::advance(Duration::from_secs(61)).await;
-        tokio::time::resume();
-        assert_eq!(redis.run_inline("GET plain").await, "nil");
+        skip_one_minute(redis).await;
     }
+}
+
+async fn skip_one_minute(redis: &mut RedisClient) {
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(61)).await;
+    tokio::time::resume();
+    assert_eq!(redis.run_inline("GET plain").await, "nil");
 }
 
 #[tokio::test]
@@ -247,6 +251,24 @@ async fn daily_pass_spares_shards_whose_key_is_not_restored_yet() {
     wait_until("the expired key's shards are freed", async || export_keys(&node).await.0.len() <= 16).await;
     import_all(&node, roots).await;
     assert_eq!(redis.run_inline("ZCARD index").await, "500");
+}
+
+#[tokio::test]
+async fn daily_pass_finishes_on_the_same_day_if_writes_time_out() {
+    let (_cluster, node, mut redis, clock) = start_node_with_clock().await;
+    add_500_members(&mut redis, "expiring", "old").await;
+    assert_eq!(redis.run_inline("EXPIRE expiring 60").await, "1");
+    clock.advance_days(1);
+    for _hour in 0..23 {
+        // Each jump exceeds the deadline of the write in flight.
+        for _ in 0..60 {
+            skip_one_minute(&mut redis).await;
+        }
+        if export_keys(&node).await.0.is_empty() {
+            return;
+        }
+    }
+    panic!("the expired key still has shards");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -26,6 +26,7 @@ const MAINTENANCE_LOOP_INTERVAL: Duration = Duration::from_secs(60);
 /// It is short, so that the scan also runs on nodes that restart every day.
 const REVOKED_KEY_SCAN_DELAY_MINUTES: u64 = 10;
 const REVOKED_KEY_SCAN_INTERVAL_MINUTES: u64 = 24 * 60;
+const REVOKED_KEY_SCAN_RETRY_MINUTES: u64 = 10;
 const RECORDS_PER_SCAN_PAGE: usize = 128;
 /// The transaction ID for this node's own background writes, such as the daily cleanup of revoked Redis keys.
 /// Clients use random 64-bit IDs, so a collision is negligibly unlikely.
@@ -43,20 +44,30 @@ impl RedisKeyService {
 
     /// Deletes or expires the long-lived Redis keys that a logout or a flush has invalidated. A key is
     /// long-lived if its TTL exceeds `RETENTION_AFTER_LAST_USE_MS`, so that it could outlast the record of the
-    /// logout. Scans only the partitions whose Redis writes this node commits.
-    pub(crate) async fn recheck_validity_of_long_lived_keys(&self) -> Result<(), Failure> {
+    /// logout. Scans only the partitions whose Redis writes this node commits. A failure skips only the rest of its partition.
+    async fn recheck_validity_of_long_lived_keys(&self) -> Result<(), Failure> {
         let mut checked_links = CheckedLinks::new();
+        let mut outcome = Ok(());
         for partition in (0..Partition::global(self.coordinator.partition_count).0).map(Partition) {
-            let mut after = None;
-            while self.partition_owner(partition, 0) == PartitionOwner::ThisNode {
-                let page = self.coordinator.engine.scan(partition, after, RECORDS_PER_SCAN_PAGE).await?;
-                for (key, record) in &page {
-                    self.apply_logouts_to_long_ttl_key(*key, record, &mut checked_links).await?;
-                }
-                let Some((last, _)) = page.last() else { break };
-                after = Some(*last);
-                tokio::task::yield_now().await;
+            outcome = outcome.and(self.recheck_partition(partition, &mut checked_links).await);
+        }
+        outcome
+    }
+
+    async fn recheck_partition(
+        &self,
+        partition: Partition,
+        checked_links: &mut CheckedLinks,
+    ) -> Result<(), Failure> {
+        let mut after = None;
+        while self.partition_owner(partition, 0) == PartitionOwner::ThisNode {
+            let page = self.coordinator.engine.scan(partition, after, RECORDS_PER_SCAN_PAGE).await?;
+            for (key, record) in &page {
+                self.apply_logouts_to_long_ttl_key(*key, record, checked_links).await?;
             }
+            let Some((last, _)) = page.last() else { break };
+            after = Some(*last);
+            tokio::task::yield_now().await;
         }
         Ok(())
     }
@@ -128,18 +139,20 @@ impl RedisKeyService {
 }
 
 async fn run_maintenance_loop(service: Weak<RedisKeyService>) {
+    let mut scan_minute = REVOKED_KEY_SCAN_DELAY_MINUTES;
     for minute in 0.. {
         let Some(keys) = service.upgrade() else { return };
         keys.key_locks.remove_expired();
         keys.remove_expired_commit_copies();
-        if keys.refresh_data_format_upgraded_flag().await
-            && minute % REVOKED_KEY_SCAN_INTERVAL_MINUTES == REVOKED_KEY_SCAN_DELAY_MINUTES
-            && let Err(failure) = keys.recheck_validity_of_long_lived_keys().await
-        {
-            sojourn_base::warn!(
-                reason = failure.reason().as_str(),
-                "the daily check of keys that have no TTL failed"
-            );
+        if keys.refresh_data_format_upgraded_flag().await && minute >= scan_minute {
+            scan_minute = minute + REVOKED_KEY_SCAN_INTERVAL_MINUTES;
+            if let Err(failure) = keys.recheck_validity_of_long_lived_keys().await {
+                scan_minute = minute + REVOKED_KEY_SCAN_RETRY_MINUTES;
+                sojourn_base::warn!(
+                    reason = failure.reason().as_str(),
+                    "the daily check of keys that have no TTL failed"
+                );
+            }
         }
         // Do not keep the service alive during the sleep.
         drop(keys);
