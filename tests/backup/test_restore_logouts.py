@@ -159,7 +159,7 @@ def test_restored_session_displaces_no_login(sites, tmp_path):
         assert [site.is_live(new), site.is_live(old)] == [True, False]
 
 
-def test_restore_during_a_partition_warns_and_tightens_no_policy(sites, tmp_path):
+def test_restore_during_a_partition_tightens_no_policy(sites, tmp_path):
     with sites.start() as site:
         site.cli("policy", "set", "shop", "--sessions-max", "1")
         site.backup(tmp_path)
@@ -167,10 +167,53 @@ def test_restore_during_a_partition_warns_and_tightens_no_policy(sites, tmp_path
         us = Api(site, site.node_in("us"))
         with site.wan.partitioned():
             sessions = [us.call("Create", changes=login("ada"))["sessionId"] for _ in range(2)]
-            restore = ["restore", tmp_path, "--region", "eu"]
-            wait_until("the restore warns", lambda: "logins in region us" in site.fails(*restore, status=0))
+            site.restore(tmp_path, "--region", "eu")
         site.settle()
         assert [us.get(it) for it in sessions] == [{}, {}]
+
+
+@pytest.mark.parametrize("ending", ["logout", "erase"])
+def test_restored_logout_spares_later_logins_in_a_partitioned_region(sites, binaries, tmp_path, ending):
+    def observe(node):
+        with node.node.connect() as connection:
+            return [node.get(it) for it in [native, proven, unproven]], connection("EXISTS", key)
+
+    proven, unproven, key = new_id(), new_id(), f"sess:{new_id()}"
+    with sites.start(CONFIG) as site:
+        for namespace in ["shop", "redis"]:
+            site.cli("principal", ending, "ada", "--namespace", namespace)
+        site.backup(tmp_path)
+    with sites.start(CONFIG, releases=(binaries,) * 5, us=1) as site:
+        us = Api(site, site.node_in("us"))
+        with site.wan.partitioned(), us.node.connect() as connection:
+            site.restore(tmp_path, "--region", "eu")
+            native = us.call("Create", changes=login("ada"))["sessionId"]
+            assert us.adopt(proven, "ada", proof=us.prove("ada")) == us.adopt(unproven, "ada") == {}
+            connection("SET", key, SESSION, "EX", 600)
+        site.settle()
+        if ending == "erase":
+            # A sweep covers all pending erasures.
+            site.cli("principal", "erase", "bob", "--namespace", "shop", "--wait", "erased")
+        assert [observe(Api(site, node)) for node in site.nodes] == [([{}, {}, REVOKED], 1)] * 6
+        assert api(site).count_sessions("ada") == 2
+        site.backup(tmp_path)
+    with sites.start(CONFIG) as site:
+        site.restore(tmp_path)
+        assert observe(api(site)) == ([{}, {}, REVOKED], 1)
+
+
+def test_renewal_of_a_restored_session_does_not_escape_a_newer_backup(sites, tmp_path):
+    with sites.start(us=1) as site, site.wan.partitioned():
+        session_id = site.log_in("ada")
+        first = site.backup(tmp_path, "--region", "eu")["dir"]
+        Api(site, site.node_in("us")).call("EndAllSessions", DIRECTORY, principal="ada")
+        # This backup has the logout, but no tombstone for the session.
+        second = site.backup(tmp_path, "--region", "us")["dir"]
+    with sites.start() as site:
+        site.restore(first)
+        renewed = api(site).call("Rotate", sessionId=session_id, changes=login("ada"))["sessionId"]
+        site.restore(second)
+        assert api(site).get(renewed) == REVOKED
 
 
 def test_every_delete_of_an_absent_session_key_is_remembered(sites):

@@ -178,38 +178,16 @@ impl Oracle {
             (Logout::Revoke(_), _) | (_, None) => true,
             (Logout::Namespace, Some(login)) => !self.is_ordered_by_clocks(request, login),
             (_, Some(login)) => {
-                !self.must_have_reached(request, login)
-                    && !self.must_survive_restores(session, login, request)
+                // Only the clocks order a login in the rebuilt cluster against a logout in the previous one.
+                let follows_rebuild = request.is_in_previous_cluster()
+                    && !login.is_in_previous_cluster()
+                    && self.is_ordered_by_clocks(request, login);
+                !follows_rebuild && !self.must_have_reached(request, login)
             }
         }
     }
 
     fn is_ordered_by_clocks(&self, earlier: &AdmissionRequest, later: &AdmissionRequest) -> bool {
         earlier.precedes(later) && !self.cluster_history.had_any_clock_fault(later.settled_at_us)
-    }
-
-    /// Returns whether a login in the rebuilt cluster must survive an older logout in the previous one. A restore
-    /// writes that logout, so it may end a session that is stored concurrently, as any global logout may.
-    fn must_survive_restores(
-        &self,
-        session: RaceSession,
-        login: &AdmissionRequest,
-        logout: &AdmissionRequest,
-    ) -> bool {
-        let history = &self.admission_history;
-        let mut restores = history.race_of(login).filter(|restore| {
-            history
-                .export_for(restore)
-                .is_some_and(|export| export.is_in_previous_cluster() && !export.precedes(logout))
-        });
-        let writes = history.race_of(login).filter(|write| write.event.action.stores(session));
-        logout.is_in_previous_cluster()
-            && !login.is_in_previous_cluster()
-            && self.is_ordered_by_clocks(logout, login)
-            && restores.all(|restore| {
-                writes.clone().all(|write| {
-                    self.must_have_reached(write, restore) || self.must_have_reached(restore, write)
-                })
-            })
     }
 }

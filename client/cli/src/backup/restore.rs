@@ -4,22 +4,17 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use serde_json::json;
-use sojourn_client::Client;
 use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::{Output, Table};
 
 use super::access_rules;
-use super::cluster_info::ClusterInfo;
 use super::sources::{RestoreSource, find_restore_sources};
 use super::store::Location;
 use crate::args::RestoreArgs;
 use crate::export::{LOGOUTS_AFTER_EXPORT_WARNING, import_files, read_export_key, report_import_counts};
 use crate::time_format::{format_datetime, format_relative_time};
-
-/// Twice the lag of a healthy cluster.
-const REPLICATION_LAG_MS_MAX: u64 = 3_000;
 
 /// Verifies the given backups and imports them. With `--verify`, only verifies them.
 ///
@@ -43,7 +38,6 @@ pub(crate) async fn restore_backups(
         return Ok(());
     }
     let client = args.transfer_options.region_and_timeout.connect(&resolve_target()?).await?;
-    warn_about_lagging_regions(&client, output).await?;
     // The rules go first, so that a revoked key in a keys file never reaches a restored session.
     if !args.skip_access_rules {
         let snapshots = backups.iter().filter_map(|source| source.access_rules.as_ref());
@@ -60,20 +54,6 @@ pub(crate) async fn restore_backups(
             "the nodes rejected {refused} records; check their release, clocks and [session] limits, then restore again"
         ))),
     }
-}
-
-/// A restored global logout spares only the later logins that the importing node knows.
-async fn warn_about_lagging_regions(client: &Client, output: &Output) -> Result<(), CliError> {
-    let now_ms = host::now_unix_ms();
-    for (region, cutoff_ms) in ClusterInfo::fetch(client, now_ms).await?.cutoffs_ms {
-        if cutoff_ms.is_none_or(|cutoff_ms| now_ms - cutoff_ms > REPLICATION_LAG_MS_MAX) {
-            output.print_note(format!(
-                "warning: recent logins in region {region} may not have replicated; any global logout of their users in \
-                 the backups will end them"
-            ));
-        }
-    }
-    Ok(())
 }
 
 /// Prints a table of the backups to restore, and warns that logouts after the newest backup are not included.

@@ -47,20 +47,28 @@ pub fn earliest_creation_ms(session: &SessionView<'_>) -> u64 {
     }
 }
 
-/// Returns the earliest possible time of a login that was listed at `listed_ms`. Adoptions, imports and renewals list
-/// logins that are older. Call this before taking the login.
-pub fn earliest_login_ms(session: &SessionView<'_>, listed_ms: u64) -> Result<u64, DecodeError> {
+/// Returns the earliest possible time of a session's login. An adoption, an import or a renewal writes a login that is
+/// older than the write. Call this before taking the login.
+pub fn earliest_login_ms(session: &SessionView<'_>) -> Result<u64, DecodeError> {
+    // An adoption always has the first user. A restored record does not show when its user came.
     let is_first_user = session.owner()?.generation == 0;
+    let may_be_renewed = |writer: &Origin| is_restored(*writer) || is_first_user && *writer == PREVIOUS_STORE;
     let logins = session.logins()?;
     let times = logins.writes().iter().map(|login| match &login.value {
         Some(auth) if session.redis_key_generation() != RedisKeyGeneration::NONE => match auth.auth_time_ms {
             0 => session.created().wall_ms(),
             login_ms => login_ms,
         },
-        _ if crate::injected_bug!(RestoreSparesAdoptedSessions) => listed_ms,
-        _ if login.dot.origin == PREVIOUS_STORE => login.timestamp().wall_ms(),
-        _ if is_first_user && login.seen.get(&PREVIOUS_STORE) > 0 => earliest_creation_ms(session),
-        _ => listed_ms,
+        _ if crate::injected_bug!(RestoreSparesAdoptedSessions) => session.last_seen_ms(),
+        _ if login.dot.origin != PREVIOUS_STORE && login.clock().dots.keys().any(may_be_renewed) => {
+            earliest_creation_ms(session)
+        }
+        _ => login.timestamp().wall_ms(),
     });
-    Ok(times.fold(listed_ms, u64::min))
+    Ok(times.min().unwrap_or(0))
+}
+
+/// Returns whether `writer` is a node of a cluster whose backup was restored.
+pub(super) fn is_restored(writer: Origin) -> bool {
+    writer.is_from_another_cluster() && writer != PREVIOUS_STORE
 }

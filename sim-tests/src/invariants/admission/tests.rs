@@ -68,6 +68,8 @@ fn later_logins_bystanders_and_kept_sessions_stay_valid() {
     assert!(!allows(NoFalseLogouts, &[LOGOUT, PROOF, rejected(PROVEN)]));
     assert!(!allows(NoFalseLogouts, &[OLD_LOGOUT, OLD_EXPORT, PROOF, RESTORE, rejected(PROVEN)]));
     assert!(!allows(NoFalseLogouts, &[LOGOUT, rejected(RaceSession { user: Some(1), ..UNPROVEN })]));
+    let elsewhere = adopted(REMOTE, PROVEN);
+    assert!(!allows(NoFalseLogouts, &[OLD_LOGOUT, OLD_EXPORT, PROOF, elsewhere, RESTORE, rejected(PROVEN)]));
     assert!(!allows(NoFalseLogouts, &[keep, rejected(UNPROVEN)]));
     assert!(!allows(NoFalseLogouts, &[adopted(HERE, UNPROVEN), (HERE, Get(UNPROVEN), NotFound)]));
 }

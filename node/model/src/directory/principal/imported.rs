@@ -1,7 +1,4 @@
-//! Orders another cluster's global logouts against this cluster's logins.
-//!
-//! A logout ends every login that has not seen it. A user who logs in to a rebuilt cluster cannot have seen the
-//! logouts in its backup, however old they are, so the restore would end that session.
+//! Separates a user's restored logins from this cluster's own.
 
 use super::{
     LOGOUT_EXEMPTIONS_SET_NAME, Principal, USER_SESSIONS_SET_NAME, build_set_changes, encode_key_with_suffix,

@@ -39,6 +39,7 @@ impl Principal {
         presented: Option<SessionIdSecretHash>,
         seen_logouts: &VersionVector,
         now_ms: u64,
+        limits: &DecodeLimits,
     ) -> Result<bool, DecodeError> {
         let exemptions = self.logout_exemptions.range((key, Bytes::new())..).take_while(|(it, _)| *it == key);
         for (logout_id, kept) in exemptions.filter_map(|(_, suffix)| suffix.split_last_chunk()) {
@@ -47,7 +48,7 @@ impl Principal {
             if Some(kept) == presented || includes_all_writes(seen_logouts, logout) {
                 continue;
             }
-            let logins = SessionView::open(session.record(), &DecodeLimits::default())?.logins()?;
+            let logins = SessionView::open(session.record(), limits)?.logins()?;
             let exemption = Exemption { kept, logout, ids: session.rotations(), logins: &logins };
             let is_usable =
                 |id| session.check_id(&id, now_ms) != SessionIdStatus::Replaced && exemption.covers(id);

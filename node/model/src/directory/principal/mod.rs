@@ -466,6 +466,7 @@ fn build_set_changes<const N: usize>(changes: [(&str, Vec<Bytes>, Vec<Bytes>); N
     Changes { change_sets: change_sets.collect(), ..Changes::default() }
 }
 
+mod cutoff;
 mod imported;
 mod kept_id;
 #[cfg(test)]

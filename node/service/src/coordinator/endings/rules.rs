@@ -97,14 +97,15 @@ impl RequestCoordinator {
         }
         let Some(auth) = auth.filter(|auth| !auth.principal.is_empty()) else { return Ok(None) };
         let locator = records.principal_record_locator(view.namespace(), auth.principal);
-        let seen = &auth.seen_global_logouts;
+        let limits = &self.decode_limits;
         let ending = records.try_find_logout(locator, now_ms, loaded, |logouts| {
+            let seen = &*logouts.logouts_before_login(&auth.seen_global_logouts, view.record(), limits)?;
             if let Some(cause) = logouts.end_cause_from_logouts_seen_at_login(&key, seen, 0, now_ms) {
                 return Ok(Some(Ending::Principal(cause)));
             }
             let ending = presented_id
                 .map_or(Ending::Principal(SessionEndCause::Everywhere), |_| Ending::AnotherIdWasKept);
-            Ok(logouts.has_kept_another_id(key, view, presented_id, seen, now_ms)?.then_some(ending))
+            Ok(logouts.has_kept_another_id(key, view, presented_id, seen, now_ms, limits)?.then_some(ending))
         })?;
         match ending {
             Some(ending) => Ok(Some(ending)),

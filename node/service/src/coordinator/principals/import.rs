@@ -7,7 +7,7 @@ use sojourn_model::command::Command;
 use sojourn_model::directory::Principal;
 use sojourn_model::directory::admission::earliest_login_ms;
 use sojourn_model::directory::decision::Decision;
-use sojourn_model::directory::erasure::{Erasure, last_logout_ms, read_list_keys};
+use sojourn_model::directory::erasure::{Erasure, read_list_keys};
 use sojourn_model::directory::policy::imported::{may_end_existing_sessions, withhold_tightening};
 use sojourn_model::session::{Key, Session, SessionLimits, SessionView};
 use sojourn_replication::Consistency;
@@ -30,8 +30,11 @@ impl RequestCoordinator {
         is_from_another_cluster: bool,
         deadline: Deadline,
     ) -> Result<CommittedWrite, Failure> {
-        if is_from_another_cluster {
-            self.exempt_later_logins(key, &imported, deadline).await?;
+        if is_from_another_cluster
+            && let Some(cutoff_ms) =
+                Principal::add_cutoffs(&mut imported, self.engine.config().clock_offset_max_ms)
+        {
+            self.exempt_later_logins_for_older_nodes(key, &imported, cutoff_ms, deadline).await?;
         }
         self.redact_imported_record(key, &mut imported, deadline).await?;
         let has_erasure = Erasure::from_record(&imported).is_some();
@@ -89,11 +92,12 @@ impl RequestCoordinator {
             .await
     }
 
-    /// Keeps the global logouts in `imported` from ending the sessions that their user has started here since.
-    async fn exempt_later_logins(
+    /// Exempts the known logins after `cutoff_ms` by their keys, because nodes of 7983501e read no cutoffs.
+    async fn exempt_later_logins_for_older_nodes(
         &self,
         key: Key,
         imported: &Session,
+        cutoff_ms: u64,
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let namespace = &*imported.birth.namespace;
@@ -107,16 +111,13 @@ impl RequestCoordinator {
             Some(_) => return Ok(()),
             None => self.load_global_records(read_list_keys(imported)).await?,
         };
-        let Some(logout_ms) = last_logout_ms(imported) else { return Ok(()) };
-        // A login within the clock skew is concurrent, and loses.
-        let cutoff_ms = logout_ms.saturating_add(self.engine.config().clock_offset_max_ms);
-        let logins: Vec<_> = lists.iter().flat_map(Principal::local_logins).collect();
+        let logins: Vec<_> =
+            lists.iter().flat_map(Principal::local_logins).filter(|it| it.login_ms > cutoff_ms).collect();
         let mut later = Vec::new();
         for login in logins {
             let wait = deadline.remaining_wait_time(&*self.env.clock);
             if let Some(record) = self.fetch_session_state(login.key, wait).await?
-                && earliest_login_ms(&SessionView::open(&record, &self.decode_limits)?, login.login_ms)?
-                    > cutoff_ms
+                && earliest_login_ms(&SessionView::open(&record, &self.decode_limits)?)? > cutoff_ms
             {
                 later.push(login.key);
             }

@@ -53,7 +53,10 @@ impl EntryState {
 }
 
 impl RequestCoordinator {
-    pub(super) fn list_of<'a>(&'a self, name: PrincipalName<'a>) -> PrincipalRecordLocator<'a> {
+    pub(in crate::coordinator) fn list_of<'a>(
+        &'a self,
+        name: PrincipalName<'a>,
+    ) -> PrincipalRecordLocator<'a> {
         self.principals_and_policies.principal_record_locator(name.namespace, name.principal)
     }
 

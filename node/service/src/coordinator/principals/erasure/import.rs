@@ -21,9 +21,8 @@ impl RequestCoordinator {
             let Some(login) = &write.value else { continue };
             let name = PrincipalName { namespace: &session.birth.namespace, principal: &login.principal };
             let keys = self.list_of(name).record_keys(check_ms).map(logout_record_key).collect();
-            if Principal::from_records(&self.load_global_records(keys).await?)
-                .has_erased(&key, &login.epoch_seen)
-            {
+            let logouts = Principal::from_records(&self.load_global_records(keys).await?);
+            if self.is_erased_login(&logouts, key, &session.encode(), login)? {
                 return Ok(true);
             }
         }

@@ -10,7 +10,7 @@ use sojourn_model::command::Command;
 use sojourn_model::directory::Principal;
 use sojourn_model::directory::erasure::{ERASURE_REASON, Erasure, hash_principal};
 use sojourn_model::directory::period::logout_check_time_ms;
-use sojourn_model::session::{Key, Partition, Session, SessionView};
+use sojourn_model::session::{AuthState, Key, Partition, Session, SessionView};
 
 use super::redaction::RedactionTargets;
 use super::scan::RecordScan;
@@ -101,13 +101,24 @@ impl RequestCoordinator {
             for logouts in self.load_global_records(keys.clone()).await? {
                 // A login cannot have seen an erasure whose record had already expired.
                 if logout_check_time_ms(write.timestamp().wall_ms()) < logouts.birth.absolute_deadline_ms
-                    && Principal::from_records([&logouts]).has_erased(&key, &login.epoch_seen)
+                    && self.is_erased_login(&Principal::from_records([&logouts]), key, record, login)?
                 {
                     return Ok(true);
                 }
             }
         }
         Ok(false)
+    }
+
+    pub(super) fn is_erased_login(
+        &self,
+        logouts: &Principal,
+        key: Key,
+        record: &Bytes,
+        login: &AuthState,
+    ) -> Result<bool, Failure> {
+        let earlier = logouts.logouts_before_login(&login.epoch_seen, record, &self.decode_limits)?;
+        Ok(logouts.has_erased(&key, &earlier))
     }
 
     async fn erase_session(&self, key: Key, pending: &PendingErasures) -> Result<(), Failure> {
