@@ -62,3 +62,8 @@ def test_more_seeds_of_the_differential_test(python, cluster, tmp_path, selectio
 
 def test_logouts_during_a_switch(python, cluster, tmp_path):
     run_package_tests(python, cluster, "test_django_switch_logouts.py", tmp_path)
+
+
+@pytest.mark.parametrize("phase", ["control", "native", "before", "not (control or native or before)"])
+def test_races_with_a_key_change(python, cluster, tmp_path, phase):
+    run_package_tests(python, cluster, "test_django_races.py", tmp_path, PYTEST_ADDOPTS=f"-k '{phase}'")

@@ -11,7 +11,7 @@ from tests.support.cluster import Cluster
 from tests.support.processes import run
 
 # These need a separate cluster or environment, or are too slow for the gate.
-SEPARATE = ("test_tls.py", "test_django_upgrade.py", "test_django_switch_logouts.py")
+SEPARATE = ("test_tls.py", "test_django_upgrade.py", "test_django_switch_logouts.py", "test_django_races.py")
 TESTS = sorted(file.name for file in PACKAGE.glob("tests/test_*.py") if file.name not in SEPARATE)
 
 

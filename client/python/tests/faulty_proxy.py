@@ -23,7 +23,7 @@ class FaultyProxy(ThreadingHTTPServer):
 
     The faults are "drop" (close the connection), "hang", "truncate" (close it within the body), "chunk" (use chunked
     encoding), "swap" (exchange the response with another request's), "strip" (omit the request ID, as older nodes
-    do), and a response as a pair of status and body.
+    do), and a response as a pair of status and body. `before` runs ahead of each request, with its method.
     """
 
     def __init__(self, node_url):
@@ -31,6 +31,7 @@ class FaultyProxy(ThreadingHTTPServer):
         self.node = urlsplit(node_url).netloc
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.faults = []
+        self.before = lambda _method: None
         self.requests = []
         self.swapped = []
         self.swap = threading.Barrier(2, timeout=DEADLINE_S)
@@ -56,6 +57,7 @@ class Handler(BaseHTTPRequestHandler):
         proxy = self.server
         body = self.rfile.read(int(self.headers["Content-Length"]))
         proxy.requests.append(Request(self.path.split("/")[-1], self.headers, json.loads(body), self.client_address[1]))
+        proxy.before(self.path.split("/")[-1])
         fault = proxy.faults.pop(0) if proxy.faults else None
         response = (*fault, None) if isinstance(fault, tuple) else self.forward(body)
         if fault == "swap":

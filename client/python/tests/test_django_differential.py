@@ -25,6 +25,7 @@ from support import DEADLINE_S, partition
 
 import sojourn
 from sojourn import django as engine
+from sojourn.django._endings import was_replaced
 
 USER = "_auth_user_id"
 SEEDS = int(os.environ.get("DIFFERENTIAL_SEEDS", "24"))
@@ -122,6 +123,7 @@ def compare_request(control, ours, program):
     reference = control.request.session
     session = ours.request.session
     has_deleted = False
+    first_user = (control.stored(control.key) or {}).get(USER)
     for step in program:
         name = step[0]
         old_key = reference.session_key
@@ -139,6 +141,10 @@ def compare_request(control, ours, program):
         assert actual == expected, step
         if expected == "interrupted":
             return "interrupted in both"
+        if step == ("respond", 500) and ours.key not in (None, ours.first_key):
+            assert control.stored(control.key) is None
+            assert ours.stored(ours.key)[USER] == first_user
+            return "a server error delivers a renewed key"
         if name == "login" and reference.session_key is None:
             # A login has its key immediately. Applications get that from the database engine with a save.
             reference.save()
@@ -151,8 +157,8 @@ def compare_request(control, ours, program):
         assert (session.session_key == our_old_key) == (reference.session_key == old_key), step
         assert len(session.session_key or "") <= 40
     error = ours.key and ours.gone_error()
-    if error and (control.key is None or isinstance(error, sojourn.SessionRotatedError)):
-        # The cookie of a session that another request has ended or renewed stays.
+    if error and (control.key is None or was_replaced(error)):
+        # The cookie of a session that another request has ended or replaced stays.
         assert control.stored(control.key) is None
         assert control.key or (ours.key == ours.first_key and not has_deleted)
         control.cookies.clear()

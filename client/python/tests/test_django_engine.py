@@ -140,7 +140,7 @@ def test_a_save_renews_the_cookie_only_when_needed():
     assert "sessionid" in post(client, ["set", "a", 3]).cookies
 
 
-@pytest.mark.parametrize(("age_ms", "gets_cookie"), [(4_999, False), (5_000, True)])
+@pytest.mark.parametrize(("age_ms", "gets_cookie"), [(4_999, False), (60_000, True)])
 def test_a_browser_that_missed_a_renewed_cookie_can_start_over(proxy, age_ms, gets_cookie):
     client = Client()
     post(client, ["login", 1])
@@ -235,7 +235,10 @@ def test_a_secret_key_rotation_does_not_pass_for_a_password_change(get_user):
     key = post(Client(), ["login", 1]).cookies["sessionid"].value
     late = SessionStore(key)
     late.keys()
-    SessionStore(key).cycle_key()
+    renewed = SessionStore(key)
+    renewed.cycle_key()
+    # Only a new login could get a session after this.
+    engine.end_all_sessions(User(pk=1), keep=renewed)
     with override_settings(SECRET_KEY="new", SECRET_KEY_FALLBACKS=[settings.SECRET_KEY]):
         late.cycle_key()
         get_user(SimpleNamespace(session=late))

@@ -1,6 +1,7 @@
 """Requests that loaded their session before a renewal or a logout, with and without a switch."""
 
 from contextlib import nullcontext, suppress
+from subprocess import CalledProcessError
 from types import SimpleNamespace
 from unittest import mock
 
@@ -12,11 +13,10 @@ from django.contrib.sessions.backends.base import UpdateError
 from django.contrib.sessions.backends.db import SessionStore as Previous
 from django.contrib.sessions.exceptions import SessionInterrupted
 from django_site import User, change_password
-from support import DEADLINE_S
+from support import DEADLINE_S, cli
 from switching import AFTER, BEFORE, USER, instance, write
 
 from sojourn.django import SessionStore, end_all_sessions, erase_user
-from sojourn.django._switch import Switch
 
 ENDINGS = {
     "logout": auth.logout,
@@ -107,20 +107,6 @@ def test_a_logout_follows_renewals_across_the_switch_time(user, logout, is_renew
         assert not is_logged_in(copied)
 
 
-@before_the_switch
-def test_only_one_of_two_simultaneous_renewals_gets_a_session(user):
-    first, second = hold(user, 2)
-    # The second request's reads all precede the first one's writes.
-    found = second.session._storage.find(second.session.session_key)
-    first.session.cycle_key()
-    with (
-        mock.patch.object(Switch, "find", return_value=found),
-        mock.patch("sojourn.django._admission.check", return_value=found[0].proof),
-    ):
-        second.session.cycle_key()
-    assert [is_logged_in(first), is_logged_in(second)] == [True, False]
-
-
 def test_a_hash_check_spares_the_renewed_session_until_a_logout(user):
     owner, overlapping = hold(user, 2)
     try_password_change(owner)
@@ -162,10 +148,16 @@ def test_a_login_succeeds_after_a_concurrent_renewal(user):
 
 @pytest.mark.parametrize("previous", ["db"], indirect=True)
 @pytest.mark.parametrize("clock", [BEFORE, AFTER], ids=["before", "after"])
-def test_an_operator_can_end_a_session_by_its_key(user, clock):
+@pytest.mark.parametrize("tool", ["shell", "cli"])
+def test_an_operator_can_end_a_session_by_its_key(user, namespace, clock, tool):
     used, unused = (write(Previous(), **{USER: str(user.pk)}) for _ in range(2))
     with instance(clock):
         assert USER in SessionStore(used)
         for key in (used, unused):
-            SessionStore().delete(key)
+            if tool == "shell":
+                SessionStore().delete(key)
+            else:
+                # It reports "not found" for a session that has not moved.
+                with suppress(CalledProcessError):
+                    cli("session", "revoke", "--django", "--namespace", namespace, key)
             assert SessionStore(key).load() == Previous(key).load() == {}

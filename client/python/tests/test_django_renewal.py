@@ -113,8 +113,7 @@ def test_each_response_to_a_double_click_has_its_own_working_cookie(browser, nod
         lambda user: [["cycle"], ["set", USER, user]],
         lambda user: [["cycle"], ["set", USER, f"{user}0"]],
     ]
-    if network is partition:
-        views += [lambda user, renewal=renewal: [[renewal]] for renewal in RENEWALS]
+    views += [lambda user, renewal=renewal: [[renewal]] for renewal in RENEWALS]
     firsts = [browser.copy() for _ in views]
     programs = [view(log_in(first, nodes)) for view, first in zip(views, firsts, strict=True)]
     clicks = []
@@ -131,20 +130,7 @@ def test_each_response_to_a_double_click_has_its_own_working_cookie(browser, nod
             assert each.visit("eu") == each.visit("us") == written
 
 
-@pytest.mark.parametrize("renewal", RENEWALS)
-def test_the_old_key_alone_gains_nothing_from_a_concurrent_renewal(browser, nodes, user, renewal):
-    copied = browser.copy()
-    cookies = dict(copied.cookies)
-    with copied.slow_request("eu", [["load"]], [[renewal]]) as late:
-        browser.visit("eu", ["cycle"])
-    assert late.result()[0] == (400 if "password" in renewal else 200)
-    assert copied.cookies == cookies
-    assert copied.visit("eu") == {}
-    assert browser.visit("eu")[USER] == user
-    assert len(nodes["eu"].list_sessions(user)) == 1
-
-
-@pytest.mark.parametrize("logout", ["logout", "global"])
+@pytest.mark.parametrize("logout", [name for name in LOGOUTS if name != "eviction"])
 def test_a_logout_between_two_clicks_interrupts_the_second(browser, nodes, user, logout):
     with browser.copy().slow_request("eu", [["load"]], [["change_password"]]) as second:
         browser.visit("eu", ["change_password"])

@@ -16,6 +16,7 @@ from switching import AFTER, BEFORE, USER, browser_with, instance, visit, write
 import sojourn
 from sojourn import django as engine
 from sojourn.django import SessionStore, _endings, _keys, get_client
+from sojourn.django._records import Records
 
 LOGOUTS = {
     "global": lambda user, keys: engine.end_all_sessions(User(pk=user)),
@@ -102,13 +103,15 @@ def test_a_rollback_does_not_revive_a_rejected_adoption(user):
 
 def test_a_logout_in_the_middle_of_a_renewal_interrupts_it(log_out, user):
     key = log_in(user)
-    create = Previous.create
+    # By the time of `create`, nodes reject a `Revoke` of the old key.
+    owner, name = (Records, "renew") if log_out is LOGOUTS["revoke"] else (Previous, "create")
+    step = getattr(owner, name)
 
-    def log_out_first(store):
+    def log_out_first(*arguments):
         log_out(user, [key])
-        create(store)
+        return step(*arguments)
 
-    with mock.patch.object(Previous, "create", log_out_first), pytest.raises(SessionInterrupted):
+    with mock.patch.object(owner, name, log_out_first), pytest.raises(SessionInterrupted):
         SessionStore(key).cycle_key()
     assert user not in [row.get_decoded().get(USER) for row in Previous.get_model_class().objects.all()]
 
@@ -150,16 +153,6 @@ def test_another_user_gets_another_key_and_proof(user):
     assert [user_of(key), user_of(new_key)] == [None, user]
 
 
-def test_only_credentials_give_the_second_of_two_renewals_a_session(user):
-    key = log_in(user)
-    sessions = [SessionStore(key) for _ in range(3)]
-    assert [session[USER] for session in sessions] == [user] * 3
-    for session in sessions:
-        session.cycle_key()
-    sessions[1][USER] = user
-    assert [user_of(session.session_key) for session in sessions] == [user, user, None]
-
-
 def test_a_tightened_policy_ends_a_session_in_the_previous_engine(user):
     key = log_in(user)
     get_client().set_policy(sojourn.Policy(idle_timeout=1, absolute_timeout=1, tighten_at_once=True))
@@ -193,7 +186,7 @@ def test_nodes_without_the_adoption_service(proxy, user, caplog):
             get_client().get(_keys.session_id(ended))
 
         unknown_field = rejection(400, "invalid_argument", "INVALID_FIELD", "unknown field at line 1 column 205")
-        proxy.faults = [unknown_field, None, unknown_field]
+        proxy.faults = [unknown_field, None, unsupported, unknown_field]
         engine.end_all_sessions(User(pk=user), keep=SessionStore(key))
         assert len(engine.list_sessions(User(pk=user))) == 1
     assert caplog.text.count("upgrade the Sojourn nodes") == 1

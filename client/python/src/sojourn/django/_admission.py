@@ -38,7 +38,10 @@ def check(session: PreviousRecord, serializer: type[Any]) -> str | None:
     changes["setAttributes"] = _fields.encode(claims, serializer)
     message = {"sessionId": _keys.session_id(session.key), "changes": changes, "loginProof": session.proof}
     response = _send("CheckPreviousSession", message)
-    return None if response is None else response["renewalProof"]
+    if response is None:
+        _warn_once_about_old_nodes()
+        return None
+    return str(response["renewalProof"])
 
 
 def _send(method: str, fields: Message) -> Message | None:
@@ -46,7 +49,6 @@ def _send(method: str, fields: Message) -> Message | None:
     try:
         return client._run(Call(f"{_SERVICE}/{method}", {"namespace": client.namespace, **fields}, dict, {}))
     except UnsupportedRequestError:
-        _warn_once_about_old_nodes()
         return None
 
 

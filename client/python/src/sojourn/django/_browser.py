@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import time
+from dataclasses import dataclass, field
+
+DEVICE_BYTES_MAX = 128
 
 
 @dataclass(repr=False, slots=True)
 class Browser:
+    request_started_at: float = field(default_factory=time.monotonic)
+    continued_key: str | None = None
+    """The session cookie, or the key to which this request has renewed it."""
     causal_token: str | None = None
     interim_key: str | None = None
     """An anonymous session that stands in for the session cookie's, so that login forms work without replacing it."""
@@ -20,4 +26,4 @@ class Browser:
     unreachable_key: str | None = None
     """The session cookie, if its session cannot be read now but may be alive."""
     was_ended_by_other_request: bool = False
-    overlaps_renewal: bool = False
+    overlaps_key_change: bool = False

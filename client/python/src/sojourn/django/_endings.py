@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import time
 
 from django.contrib.auth import SESSION_KEY as USER_FIELD
 
-from .. import _decode as decode
 from ..errors import (
     SessionAlreadyRotatedError,
     SessionGoneError,
@@ -14,12 +14,16 @@ from ..errors import (
     SessionRotatedError,
     SojournError,
 )
+from . import _requests
 from ._records import Record
 from ._settings import get_client
 
 LOGOUT = "logout"
 REPLACED = "replaced"
-# How long after a renewal a request with the old key is assumed to come from a browser that gets the new one.
+# The same login continues under another key of the previous engine.
+RENEWED = "renewed"
+REPLACEMENTS = (REPLACED, RENEWED)
+# How long after a key change a request with the old key is assumed to come from a browser that gets the new one.
 _OVERLAP_MS = 5_000
 
 
@@ -29,20 +33,41 @@ def has_record(error: SojournError) -> bool:
 
 
 def was_ended_by_request(error: SessionGoneError) -> bool:
-    return isinstance(error, SessionRotatedError) or error.metadata.get("revoke_reason") in (REPLACED, LOGOUT)
+    return was_replaced(error) or error.metadata.get("revoke_reason") == LOGOUT
 
 
 def was_replaced(error: SojournError) -> bool:
-    """Returns whether another request has given the session a new key."""
+    """Returns whether another request has given the browser a new key."""
+    return was_renewed(error) or error.metadata.get("revoke_reason") == REPLACED
+
+
+def was_renewed(error: SojournError) -> bool:
+    """Returns whether the same login continues under a new key."""
     is_rotated = isinstance(error, SessionRotatedError | SessionAlreadyRotatedError)
-    return is_rotated or error.metadata.get("revoke_reason") == REPLACED
+    return is_rotated or error.metadata.get("revoke_reason") == RENEWED
 
 
-def was_just_renewed(error: SessionGoneError) -> bool:
+def was_just_replaced(error: SessionGoneError, request_started_at: float) -> bool:
     times = error.metadata
-    if not times.keys() >= {"rotated_at_ms", "answered_at_ms"}:
+    replaced_at_ms = times.get("rotated_at_ms") or times.get("revoked_at_ms")
+    if not (was_replaced(error) and replaced_at_ms and "answered_at_ms" in times):
         return False
-    return int(times["answered_at_ms"]) - int(times["rotated_at_ms"]) < _OVERLAP_MS
+    started_at_ms = int(times["answered_at_ms"]) - (time.monotonic() - request_started_at) * 1000
+    return started_at_ms - int(replaced_at_ms) < _OVERLAP_MS
+
+
+def check_all_replicas(session_id: str) -> bool:
+    """Returns whether the key was renewed. Raises `SessionGoneError` if a replica has ended the session.
+
+    Nodes report a rotation only once every replica has it, so none can accept a `Revoke` of this ID afterward.
+    """
+    try:
+        get_client().get(session_id, consistency="all", causal_token="", timeout=_requests.confirmation_timeout())
+    except SessionGoneError as error:
+        if has_record(error) and not was_renewed(error):
+            raise
+        return was_renewed(error)
+    return False
 
 
 def revoked_error(reason: str) -> SessionRevokedError:
@@ -67,8 +92,8 @@ def end_renewed(session_id: str, loaded: Record | None, reason: str) -> None:
     """Ends a session whose ID has been replaced, and which `revoke` therefore rejects."""
     client = get_client()
     with contextlib.suppress(SessionGoneError):
-        if loaded and loaded.auth and loaded.auth["principal"]:
-            client.end_session(loaded.auth["principal"], decode.opaque(loaded.feed_key), reason=reason)
+        if loaded and loaded.principal:
+            client.end_session(loaded.principal, loaded.ref, reason=reason)
         else:
             # The rotation succeeds only at a replica that has not received the renewal.
             rotated = client.rotate(session_id, grace=0, end_if_replaced=True, causal_token="")

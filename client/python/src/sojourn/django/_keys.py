@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import re
+import secrets
 
 # A renewal appends 17 characters, and third-party tables allow 40, as Django's own does.
 _SHORT_ID_LENGTH = 23
@@ -25,6 +26,10 @@ def session_id(key: str) -> str:
     if not is_from_django(key):
         return key
     return base64.urlsafe_b64encode(hashlib.sha256(key.encode()).digest()).decode()[:_SHORT_ID_LENGTH]
+
+
+def generate_id(*, short: bool) -> str:
+    return secrets.token_urlsafe(32)[: _SHORT_ID_LENGTH if short else None]
 
 
 def is_short(session_id: str) -> bool:

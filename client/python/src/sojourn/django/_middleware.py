@@ -12,11 +12,12 @@ from django.contrib.auth import SESSION_KEY as USER_FIELD
 from django.contrib.sessions import middleware
 from django.core.exceptions import ImproperlyConfigured
 from django.http import HttpRequest, HttpResponse
+from django.utils.cache import patch_vary_headers
 
+from ._browser import DEVICE_BYTES_MAX
 from ._settings import get_client, get_options
 from ._store import SessionStore
 
-_DEVICE_BYTES_MAX = 128
 _NOT_PRINTABLE = re.compile("[^ -~]")
 _CAUSAL_SUFFIX = "-causal"
 _INTERIM_SUFFIX = "-interim"
@@ -42,9 +43,10 @@ class SessionMiddleware(middleware.SessionMiddleware):
         if isinstance(session, SessionStore):
             browser = session._browser
             browser.is_awaiting_response = True
+            browser.continued_key = session.session_key
             browser.causal_token = request.COOKIES.get(settings.SESSION_COOKIE_NAME + _CAUSAL_SUFFIX) or None
             browser.interim_key = request.COOKIES.get(settings.SESSION_COOKIE_NAME + _INTERIM_SUFFIX) or None
-            browser.device = _NOT_PRINTABLE.sub("?", request.META.get("HTTP_USER_AGENT", "")[:_DEVICE_BYTES_MAX])
+            browser.device = _NOT_PRINTABLE.sub("?", request.META.get("HTTP_USER_AGENT", "")[:DEVICE_BYTES_MAX])
             if session.session_key is None:
                 session._session_key = browser.interim_key
 
@@ -64,6 +66,8 @@ class SessionMiddleware(middleware.SessionMiddleware):
             browser.is_receiving_cookie = False
 
         name = settings.SESSION_COOKIE_NAME
+        if response.status_code >= HTTPStatus.INTERNAL_SERVER_ERROR:
+            _set_renewed_cookie(request, response, session)
         cookie = response.cookies.get(name)
         if cookie is not None and cookie.value:
             _send_key(request, response, session, cookie)
@@ -79,13 +83,31 @@ class SessionMiddleware(middleware.SessionMiddleware):
         return response
 
 
+def _set_renewed_cookie(request: HttpRequest, response: HttpResponse, session: SessionStore) -> None:
+    """Django sets no cookie after a server error, although a renewal has already invalidated the old key."""
+    key = session.session_key
+    if key is None or key != session._browser.continued_key or key == request.COOKIES.get(settings.SESSION_COOKIE_NAME):
+        return
+    patch_vary_headers(response, ("Cookie",))
+    response.set_cookie(
+        settings.SESSION_COOKIE_NAME,
+        key,
+        max_age=None if session.get_expire_at_browser_close() else session.get_expiry_age(),
+        path=settings.SESSION_COOKIE_PATH,
+        domain=settings.SESSION_COOKIE_DOMAIN,
+        secure=settings.SESSION_COOKIE_SECURE,
+        httponly=settings.SESSION_COOKIE_HTTPONLY,
+        samesite=settings.SESSION_COOKIE_SAMESITE,
+    )
+
+
 def _send_key(request: HttpRequest, response: HttpResponse, session: SessionStore, cookie: Morsel[str]) -> None:
     """Adjusts the session cookie that Django has set after a save."""
     browser = session._browser
     if token := session.causal_token:
         _set_companion(response, cookie, _CAUSAL_SUFFIX, token)
     is_unchanged = cookie.value == request.COOKIES.get(cookie.key)
-    if browser.unreachable_key or (browser.overlaps_renewal and USER_FIELD not in session):
+    if browser.unreachable_key or (browser.overlaps_key_change and USER_FIELD not in session):
         _set_companion(response, cookie, _INTERIM_SUFFIX, cookie.value)
         del response.cookies[cookie.key]
     elif is_unchanged and not (browser.needs_cookie_renewal or settings.SESSION_SAVE_EVERY_REQUEST):

@@ -44,6 +44,8 @@ class PreviousRecord:
         self.fields = copy.deepcopy(fields)
         self.user = _fields.user(fields)
         self.proof = proof
+        # Also covers the logouts that have kept this key. Only a node's check provides it.
+        self.renewal_proof: str | None = None
 
 
 class PreviousEngine:

@@ -1,10 +1,12 @@
-"""Links a renewed key of the previous engine to its successor, for a logout that loaded the old key.
+"""Links a renewed key of the previous engine to its successors, for a logout that loaded the old key.
 
 A note is an entry in that engine, and is written only once. It therefore also orders concurrent renewals and logouts.
 """
 
 from __future__ import annotations
 
+import itertools
+from collections.abc import Iterator
 from datetime import timedelta
 
 from django.conf import settings
@@ -21,21 +23,35 @@ _KEY_LENGTH = 31
 _SUCCESSOR_FIELD = "_sojourn_successor"
 
 
-def claim(previous: PreviousEngine, key: str, successor: str | None) -> str | None:
-    """Returns the successor in the key's first note. A logout's note has none."""
-    fields = {_SUCCESSOR_FIELD: successor, EXPIRY_FIELD: (timezone.now() + _LIFETIME).isoformat()}
-    is_first = previous.add(_note_key(key, settings.SECRET_KEY), fields)
-    return successor if is_first and successor else read(previous, key)
+def add(previous: PreviousEngine, key: str, successor: str) -> bool:
+    """Returns false if a logout has closed the key's notes."""
+    for note_key in _note_keys(key, settings.SECRET_KEY):
+        if _write(previous, note_key, successor):
+            return True
+        if _successor(previous, note_key) is None:
+            break
+    return False
 
 
-def read(previous: PreviousEngine, key: str) -> str | None:
+def read(previous: PreviousEngine, key: str, *, close: bool = False) -> Iterator[str]:
+    """Yields the key's successors. With `close`, it appends a note without one, after which none can be added."""
     for secret in (settings.SECRET_KEY, *settings.SECRET_KEY_FALLBACKS):
-        note = previous.load(_note_key(key, secret))
-        if note and (successor := note.fields.get(_SUCCESSOR_FIELD)):
-            return str(successor)
-    return None
+        for note_key in _note_keys(key, secret):
+            if (close and _write(previous, note_key, None)) or not (successor := _successor(previous, note_key)):
+                break
+            yield successor
 
 
-def _note_key(key: str, secret: str | bytes) -> str:
-    # Without the secret, the old key's holder could send this as a cookie to an old instance, and delete the note.
-    return salted_hmac("sojourn.django.renewal", key, secret, algorithm="sha256").hexdigest()[:_KEY_LENGTH]
+def _write(previous: PreviousEngine, note_key: str, successor: str | None) -> bool:
+    return previous.add(note_key, {_SUCCESSOR_FIELD: successor, EXPIRY_FIELD: (timezone.now() + _LIFETIME).isoformat()})
+
+
+def _successor(previous: PreviousEngine, note_key: str) -> str | None:
+    note = previous.load(note_key)
+    return note.fields.get(_SUCCESSOR_FIELD) if note else None
+
+
+def _note_keys(key: str, secret: str | bytes) -> Iterator[str]:
+    # Without the secret, the old key's holder could send these as cookies to an old instance, and delete the notes.
+    for index in itertools.count():
+        yield salted_hmac(f"sojourn.django.renewal.{index}", key, secret, algorithm="sha256").hexdigest()[:_KEY_LENGTH]

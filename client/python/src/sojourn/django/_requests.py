@@ -12,6 +12,13 @@ from .._sessions import SERVICE
 from ..errors import InvalidRequestError, NotYetError
 from ._settings import get_client, get_options
 
+_CONFIRMATION_SECONDS_MIN = 2.0
+
+
+def confirmation_timeout() -> float:
+    """How long a response may wait for all replicas, which takes several round trips between regions."""
+    return max(_CONFIRMATION_SECONDS_MIN, get_options().causal_wait)
+
 
 def scope() -> Scope:
     return get_client()._scope
@@ -39,9 +46,8 @@ def issue_id(call: Call[Any]) -> Message:
     try:
         return get_client()._run(raw)
     except InvalidRequestError as error:
-        if not is_unknown_field(error):
+        if not is_unknown_field(error) or "sameLogin" in call.message:
             raise
-    # No request has both fields.
     return get_client()._run(replace(raw, message={**raw.message, "shortId": None, "loginProof": None}))
 
 

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 from typing import TypeAlias
 
 from django.contrib.sessions.backends.base import SessionBase
 from django.core.exceptions import ImproperlyConfigured
 
-from .. import _decode as decode
-from ..errors import NotYetError, SessionGoneError, SessionNotFoundError
-from . import _admission, _endings, _fields, _keys
+from ..errors import NotYetError, SessionGoneError, SessionNotFoundError, SojournError
+from . import _admission, _endings, _fields, _keys, _siblings, _successors
 from ._browser import Browser
 from ._fields import Fields
 from ._previous import PreviousEngineError, PreviousRecord
@@ -19,9 +19,10 @@ from ._settings import get_options
 from ._switch import Switch
 
 Stored: TypeAlias = Record | PreviousRecord
+_logger = logging.getLogger("sojourn.django")
 
 
-def _keeps_login(stored: Stored, fields: Fields) -> bool:
+def keeps_login(stored: Stored, fields: Fields) -> bool:
     return stored.user is not None and stored.user == _fields.user(fields)
 
 
@@ -37,46 +38,58 @@ class Storage:
             raise SessionNotFoundError("the session has expired")
         return stored, fields
 
-    def create(self, fields: Fields, renewal_proof: str | None = None) -> Stored:
+    def create(self, fields: Fields) -> Stored:
         previous = get_options().previous
         if previous and previous.is_in_use:
             # A failing engine must not block a login.
             with contextlib.suppress(PreviousEngineError):
-                return previous.create(fields, renewal_proof or _admission.issue_proof(_fields.user(fields)))
+                return previous.create(fields, _admission.issue_proof(_fields.user(fields)))
         return self._records.create(fields)
 
     def save(self, stored: Stored, fields: Fields) -> Stored:
         if _fields.user(fields) != stored.user:
-            return self._replace(self.locate(stored, fields), fields)
+            return self.replace(stored, fields)
         if isinstance(stored, PreviousRecord):
             stored = self._switch(stored).save(stored, fields)
         if isinstance(stored, Record):
             self._records.update(stored, fields)
         return stored
 
-    def change_key(self, stored: Stored, fields: Fields) -> Stored:
-        """If it returns `stored` itself, it has renewed the key, and the caller must still save the fields."""
-        if isinstance(stored, PreviousRecord) or not _keeps_login(stored, fields):
-            return self._replace(stored, fields)
-        # Reject invalid fields while the browser's key still works.
-        _fields.encode(fields, self._records.serializer)
-        self._records.renew(stored)
-        return stored
-
-    def locate(self, stored: Stored, fields: Fields) -> Stored:
-        """Returns the session in the store that must change its key."""
+    def renew(self, stored: Stored, fields: Fields) -> Stored:
+        """Gives a login a new key. If it returns a `Record`, the caller must still save the fields."""
         if isinstance(stored, PreviousRecord):
-            try:
-                return self._switch(stored).locate(stored, is_renewal=_keeps_login(stored, fields))
-            except SessionGoneError:
-                # An anonymous session may be replaced twice, as when a login form is submitted twice. A change of
-                # user must still end the session's renewals.
-                if _keeps_login(stored, fields):
-                    raise
-            except NotYetError:
-                if stored.user is not None:
-                    raise
-        return stored
+            switch = self._switch(stored)
+            return _successors.renew(switch, switch.locate(stored), fields)
+        if adopting := Switch.for_key(stored.key, self._records):
+            return _successors.renew(adopting, stored, fields)
+        return self._records.renew(stored, fields)
+
+    def create_sibling(self, loaded: Stored, fields: Fields) -> Stored | None:
+        """Continues a login whose key another request has renewed. Returns `None` if that could undo a logout."""
+        try:
+            if loaded.user and _siblings.has_room(loaded.user):
+                if switch := Switch.for_key(loaded.key, self._records):
+                    return _successors.create(switch, loaded, fields)
+                if isinstance(loaded, Record):
+                    return _siblings.create(self._records, loaded, fields)
+        except SojournError as error:
+            _logger.warning("the second of two concurrent key renewals gets no session: %s", error)
+        return None
+
+    def replace(self, old: Stored, fields: Fields) -> Stored:
+        """Moves the fields to a new session. Unlike with a renewal, concurrent writes to the old one stay behind."""
+        if isinstance(old, PreviousRecord):
+            old = self._locate_replaced(old)
+        if isinstance(old, PreviousRecord):
+            return self._replace_previous(old, fields)
+        successor = self._records.create(fields, old.login if old.user == _fields.user(fields) else None)
+        try:
+            _endings.retire(old, successor)
+        finally:
+            # A change of user logs the previous one out, so the login's other sessions end too.
+            if old.user is not None:
+                self.end(old.key, old, _endings.REPLACED)
+        return successor
 
     def end(self, key: str, loaded: Stored | None, reason: str) -> None:
         switch = Switch.for_key(key, self._records)
@@ -85,12 +98,18 @@ class Storage:
             switch.end(key, record, reason)
         elif _keys.is_well_formed(key):
             _endings.end(_keys.session_id(key), record, reason)
+            if record:
+                _siblings.end(record, reason)
 
     def end_unless_renewed(self, stored: Stored) -> bool:
         """Returns false if the session may live on under another key."""
-        if isinstance(stored, PreviousRecord):
-            return self._switch(stored).end_unless_renewed(stored.key)
-        return _endings.revoke(stored.id, _endings.LOGOUT)
+        session_id = _keys.session_id(stored.key)
+        # The local replica may lack the renewal. If another one is unreachable, the logout wins.
+        with contextlib.suppress(SojournError):
+            if _endings.check_all_replicas(session_id):
+                return False
+        switch = Switch.for_key(stored.key, self._records)
+        return switch.end_unless_renewed(stored.key) if switch else _endings.revoke(session_id, _endings.LOGOUT)
 
     def _switch(self, stored: PreviousRecord) -> Switch:
         switch = Switch.for_key(stored.key, self._records)
@@ -98,20 +117,22 @@ class Storage:
             raise ImproperlyConfigured("SOJOURN: PREVIOUS_ENGINE must generate keys of 32 characters from a-z and 0-9")
         return switch
 
-    def _replace(self, old: Stored, fields: Fields) -> Stored:
-        """Moves the fields to a new session. Unlike with a rotation, concurrent writes to the old one stay behind."""
-        if isinstance(old, PreviousRecord):
-            return self._replace_previous(old, fields)
-        login = decode.login(old.auth) if old.auth and old.user == _fields.user(fields) else None
-        successor = self._records.create(fields, login)
-        _endings.retire(old, successor)
-        return successor
+    def _locate_replaced(self, old: PreviousRecord) -> Stored:
+        try:
+            return self._switch(old).locate(old)
+        except SessionGoneError:
+            # An anonymous session may be replaced twice, as when a login form is submitted twice. A change of user
+            # must still end the session's renewals.
+            return old
+        except NotYetError:
+            if old.user is not None:
+                raise
+            return old
 
     def _replace_previous(self, old: PreviousRecord, fields: Fields) -> Stored:
-        renewal_proof = _admission.check(old, self._records.serializer) if _keeps_login(old, fields) else None
-        successor = self.create(fields, renewal_proof)
+        successor = self.create(fields)
         try:
-            self._switch(old).retire(old, successor)
+            self._switch(old).retire(old, successor.user)
         except SessionGoneError:
             self.end(successor.key, successor, _endings.LOGOUT)
             raise

@@ -23,7 +23,7 @@ from ._fields import Fields
 from ._previous import PreviousRecord
 from ._records import Record
 from ._settings import get_options
-from ._storage import Storage, Stored
+from ._storage import Storage, Stored, keeps_login
 
 _INTERRUPTED = "The request's session ended before the request completed, for example through a concurrent logout."
 _logger = logging.getLogger("sojourn.django")
@@ -212,7 +212,7 @@ class SessionStore(SessionBase):
             self._browser.unreachable_key = key
         except SessionGoneError as error:
             self._browser.was_ended_by_other_request = _endings.was_ended_by_request(error)
-            self._browser.overlaps_renewal = _endings.was_just_renewed(error)
+            self._browser.overlaps_key_change = _endings.was_just_replaced(error, self._browser.request_started_at)
             if self._stored is not None and not isinstance(error, SessionNotFoundError):
                 # Otherwise the next save would copy the ended login to a new session.
                 self._session_cache = {}
@@ -248,33 +248,46 @@ class SessionStore(SessionBase):
 
     def _change_key(self) -> None:
         fields = self._loaded_fields()
-        if self._stored is None:
+        old = self._stored
+        if old is None:
             self.create()
         else:
-            old_key = self._stored.key
             try:
-                old = self._storage.locate(self._stored, fields)
-                self._remember(self._storage.change_key(old, fields))
-                self._ended_keys.add(old_key)
-                if self._stored is old:
-                    self._storage.save(old, fields)
+                if keeps_login(old, fields):
+                    self._renew(old, fields)
+                else:
+                    self._remember(self._storage.replace(old, fields))
+                    self._ended_keys.add(old.key)
             except (SessionGoneError, SessionAlreadyRotatedError) as error:
-                self._handle_ended_key(error)
+                self._handle_ended_key(old, fields, error)
         # For a site with its own authentication, this call is the only sign of a login.
         self._take_over_cookie()
 
-    def _handle_ended_key(self, error: SojournError) -> None:
+    def _renew(self, old: Stored, fields: Fields) -> None:
+        renewed = self._storage.renew(old, fields)
+        self._continue_login(old, renewed)
+        if isinstance(renewed, Record):
+            self._storage.save(renewed, fields)
+
+    def _continue_login(self, old: Stored, renewed: Stored) -> None:
+        if self._browser.continued_key == self.session_key:
+            self._browser.continued_key = renewed.key
+        self._remember(renewed)
+        self._ended_keys.add(old.key)
+
+    def _handle_ended_key(self, old: Stored, fields: Fields, error: SojournError) -> None:
         """Finishes a `cycle_key` that lost a race with a logout, or with another renewal as in a double click."""
         if not _endings.was_replaced(error):
             # Otherwise the middleware would save the fields, or send the ended session's cookie.
             self.modified = False
             raise SessionInterrupted(_INTERRUPTED) from error
-        if self.session_key is not None and self._has_credentials:
-            self._ended_keys.add(self.session_key)
+        if self._has_credentials:
+            self._ended_keys.add(old.key)
             self.create()
+        elif keeps_login(old, fields) and (sibling := self._storage.create_sibling(old, fields)):
+            self._continue_login(old, sibling)
         else:
-            # A new session would escape the logouts of the renewed one, so the old key alone does not get one.
-            # Nor does a password change. A login may follow `cycle_key`, so `_set_user` tries again.
+            # A login may follow `cycle_key`, so `_set_user` tries again.
             self._has_lost_key = True
 
     def _take_over_cookie(self) -> None:
@@ -314,4 +327,4 @@ class SessionStore(SessionBase):
         self._session_key = None
         self._stored = None
         self._browser.causal_token = None
-        self._browser.was_ended_by_other_request = self._browser.overlaps_renewal = self._spared is not None
+        self._browser.was_ended_by_other_request = self._browser.overlaps_key_change = self._spared is not None

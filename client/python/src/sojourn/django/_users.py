@@ -14,7 +14,7 @@ from ..errors import InvalidRequestError, NotYetError, SessionGoneError, Sojourn
 from ..models import ErasureReceipt, Receipt, SessionSummary, Wait
 from . import _keys, _requests
 from ._browser import Browser
-from ._records import Records
+from ._records import Record, Records, refresh_proof
 from ._settings import get_client, get_options
 from ._store import SessionStore
 from ._switch import Switch
@@ -49,7 +49,12 @@ def end_all_sessions(user: Model, *, keep: SessionBase | None = None, wait: Wait
     if keep is not None and keep.session_key:
         # Whoever renewed the key may hold a stolen copy of the cookie, so the renewed session is not kept instead.
         with contextlib.suppress(SessionGoneError, NotYetError):
-            return _end_others(principal, keep, keep.session_key, wait)
+            receipt = _end_others(principal, keep, keep.session_key, wait)
+            if isinstance(keep, SessionStore) and isinstance(keep._stored, Record):
+                # Otherwise this logout would end the siblings of later double clicks.
+                with contextlib.suppress(SojournError):
+                    refresh_proof(keep._stored)
+            return receipt
     return get_client().end_all_sessions(principal, wait=wait)
 
 
