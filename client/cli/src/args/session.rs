@@ -34,6 +34,9 @@ pub(crate) struct SessionArgs {
     /// Causal token from an earlier response; the request sees at least that state. Has no effect on `create` and `receipt`.
     #[arg(long, global = true, value_name = "BASE64")]
     pub(crate) causal_token: Option<String>,
+    /// The ID is a Django session key, which may come from another engine.
+    #[arg(long, global = true)]
+    pub(crate) django: bool,
 }
 
 /// The subcommands of `sojourn session`.

@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value as Json, json};
 use sojourn_client::{Auth, CausalToken, Changes, Client, Session, SessionId, UpdateCall, Value};
 use sojourn_forward::json::session_to_json;
+use sojourn_node::service::django_session_id;
 use sojourn_toolkit::args::levels::WriteArgs;
 use sojourn_toolkit::cluster::{ClusterLocation, connect_from_args};
 use sojourn_toolkit::error::CliError;
@@ -27,6 +28,7 @@ struct SessionCommandRunner<'a> {
     client: Client,
     namespace: String,
     causal_token: Option<CausalToken>,
+    takes_django_keys: bool,
     output: &'a Output,
 }
 
@@ -40,8 +42,13 @@ pub(crate) async fn run(
     let causal_token =
         args.causal_token.as_deref().map(|text| parse_causal_token("--causal-token", text)).transpose()?;
     let client = connect_from_args(&state, &args.request_target).await?;
-    let runner =
-        SessionCommandRunner { client, namespace: args.request_target.namespace, causal_token, output };
+    let runner = SessionCommandRunner {
+        client,
+        namespace: args.request_target.namespace,
+        causal_token,
+        takes_django_keys: args.django,
+        output,
+    };
     let outcome = match args.command {
         SessionCommand::Create(args) => runner.create_session(*args).await,
         SessionCommand::Get(args) => runner.show_session(args).await,
@@ -71,7 +78,7 @@ impl SessionCommandRunner<'_> {
     }
 
     async fn rotate_session_id(&self, args: RotateArgs) -> Result<(), CliError> {
-        let id = read_session_id_arg(&args.target)?;
+        let id = self.read_id(&args.target)?;
         let mut request = with_write_levels!(self.client.rotate(&self.namespace, &id).touch(), args.write);
         if let Some(grace) = args.grace {
             request = request.grace_ms(u32::try_from(grace.as_millis()).unwrap_or(u32::MAX));
@@ -100,7 +107,7 @@ impl SessionCommandRunner<'_> {
     }
 
     async fn show_session(&self, args: GetArgs) -> Result<(), CliError> {
-        let id = read_session_id_arg(&args.target)?;
+        let id = self.read_id(&args.target)?;
         let mut request = self.client.get(&self.namespace, &id).attributes(args.attributes);
         if let Some(level) = args.consistency {
             request = request.consistency(to_read_consistency(level));
@@ -139,7 +146,7 @@ impl SessionCommandRunner<'_> {
             let (name, value) = args.parse_attribute(pair)?;
             changes = changes.set(name, value);
         }
-        let id = read_session_id_arg(&args.target)?;
+        let id = self.read_id(&args.target)?;
         let mut request = self.client.update(&self.namespace, &id, changes);
         for pair in &args.if_here {
             let (name, value) = args.parse_attribute(pair)?;
@@ -182,7 +189,7 @@ impl SessionCommandRunner<'_> {
         changes: Changes,
         write: WriteArgs,
     ) -> Result<(), CliError> {
-        let id = read_session_id_arg(target)?;
+        let id = self.read_id(target)?;
         self.send_update(self.client.update(&self.namespace, &id, changes), write).await
     }
 
@@ -197,7 +204,7 @@ impl SessionCommandRunner<'_> {
     }
 
     async fn touch_session(&self, args: TouchArgs) -> Result<(), CliError> {
-        let id = read_session_id_arg(&args.target)?;
+        let id = self.read_id(&args.target)?;
         let mut request = with_write_levels!(self.client.touch(&self.namespace, &id), args.write);
         if let Some(idle) = args.idle {
             request = request.idle_timeout_ms(u64::try_from(idle.as_millis()).unwrap_or(u64::MAX));
@@ -217,7 +224,7 @@ impl SessionCommandRunner<'_> {
     }
 
     async fn revoke_session(&self, args: RevokeArgs) -> Result<(), CliError> {
-        let id = read_session_id_arg(&args.target)?;
+        let id = self.read_id(&args.target)?;
         let mut request = self.client.revoke(&self.namespace, &id, &args.reason);
         if let Some(token) = &self.causal_token {
             request = request.after(token);
@@ -239,13 +246,26 @@ impl SessionCommandRunner<'_> {
     }
 
     async fn show_revocation_receipt(&self, args: RevocationReceiptArgs) -> Result<(), CliError> {
-        let id = read_session_id_arg(&args.target)?;
+        let id = self.read_id(&args.target)?;
         let token = parse_causal_token("--token", &args.token)?;
         let request = self.client.receipt(&self.namespace, &id, &token);
         let receipt = with_region_wait!(request, AwaitedRegions::new(args.wait.clone())).await?;
         receipt::print_revocation_receipt(&receipt, self.output);
         self.output.print_json(&receipt::to_json(&receipt));
         receipt::ensure_revocation_applied(&receipt, &args.wait)
+    }
+
+    fn read_id(&self, target: &SessionIdArg) -> Result<SessionId, CliError> {
+        let id = read_session_id(&target.id)?;
+        let django_id = django_session_id(id.reveal());
+        if self.takes_django_keys {
+            return Ok(SessionId::new(&*django_id));
+        }
+        // Other frameworks' IDs can look the same.
+        if django_id != id.reveal() {
+            self.output.print_note("If this is a Django session key, pass --django.");
+        }
+        Ok(id)
     }
 
     fn print_write_result(&self, text: &str, token: &CausalToken, mut fields: Json) {
@@ -288,10 +308,6 @@ fn add_login_from_args(changes: Changes, args: &AuthArgs) -> Changes {
     auth.methods.clone_from(&args.methods);
     auth.roles.clone_from(&args.roles);
     changes.auth(auth).device(&args.device)
-}
-
-fn read_session_id_arg(target: &SessionIdArg) -> Result<SessionId, CliError> {
-    read_session_id(&target.id)
 }
 
 /// Converts an argument to a session ID. If the argument is `-`, reads the ID from standard input.

@@ -4,15 +4,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
-use ring::digest::{SHA256, digest};
 use sojourn_config::ExtendedCookieFormat;
 use sojourn_service::coordinator::CausalToken;
-use sojourn_service::service::is_well_formed_session_id;
-
-/// The length of the keys that Django's own engines generate.
-const DJANGO_KEY_LEN: usize = 32;
-/// The length of the ID under which the Python package adopts such a key.
-const ADOPTED_DJANGO_ID_LEN: usize = 23;
+use sojourn_service::service::{django_session_id, is_well_formed_session_id};
 
 pub(super) struct Credential {
     pub(super) session_id: String,
@@ -44,7 +38,7 @@ pub(super) fn decode(value: &[u8], format: ExtendedCookieFormat) -> Vec<Credenti
         }
         // Django resolves backslash escapes, and would arrive at another ID.
         ExtendedCookieFormat::Django if value.contains('\\') => {}
-        ExtendedCookieFormat::Django => credentials.push(decode_django(value)),
+        ExtendedCookieFormat::Django => credentials.push(Credential::new(&django_session_id(value))),
     }
     credentials.retain(|credential| is_well_formed_session_id(&credential.session_id));
     credentials
@@ -62,15 +56,6 @@ fn decode_plain(value: &str) -> Vec<Credential> {
     let Some((id, suffix)) = value.rsplit_once('.') else { return vec![whole] };
     let split = Credential { causal_token: decode_causal_token(suffix.as_bytes()), ..Credential::new(id) };
     if split.causal_token.is_some() { vec![split, whole] } else { vec![whole, split] }
-}
-
-fn decode_django(key: &str) -> Credential {
-    if key.len() == DJANGO_KEY_LEN && key.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit()) {
-        return Credential::new(
-            &URL_SAFE_NO_PAD.encode(digest(&SHA256, key.as_bytes()))[..ADOPTED_DJANGO_ID_LEN],
-        );
-    }
-    Credential::new(key)
 }
 
 #[cfg(test)]

@@ -1,7 +1,10 @@
 //! Generates, parses and validates the session IDs that clients use.
 
+use std::borrow::Cow;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::digest::{SHA256, digest};
 use sojourn_base::env::{Rng, SharedRng};
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::session::secret::{
@@ -15,6 +18,9 @@ const ID_RANDOM_BYTES: usize = 32;
 /// The length of a short ID. With the separator and a short secret it has 40 characters, which is all that Django's
 /// tables allow.
 const SHORT_ID_CHARACTERS: usize = 23;
+
+/// The length of the keys that Django's own engines generate.
+const DJANGO_KEY_CHARACTERS: usize = 32;
 
 /// The number of random bytes in a short rotation secret, which encode to 16 characters. Its other bytes are zero.
 const SHORT_SECRET_BYTES: usize = 12;
@@ -68,6 +74,21 @@ pub(super) fn parse_session_id(id: &str) -> Result<ParsedSessionId<'_>, Failure>
     let allowed = "an ID that the cluster returned, with 16 or 22 base64url characters after the `~`";
     let secret = secret.ok_or_else(|| Failure::invalid_field("session_id", allowed))?;
     Ok(ParsedSessionId { id_at_creation, rotation_secret: Some(secret) })
+}
+
+/// Unstable. Returns the ID for a Django session key. The Python package adopts another engine's key under a short ID,
+/// so that it still fits Django's tables after a renewal.
+#[doc(hidden)]
+#[must_use]
+pub fn django_session_id(key: &str) -> Cow<'_, str> {
+    if key.len() != DJANGO_KEY_CHARACTERS
+        || !key.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit())
+    {
+        return key.into();
+    }
+    let mut id = URL_SAFE_NO_PAD.encode(digest(&SHA256, key.as_bytes()));
+    id.truncate(SHORT_ID_CHARACTERS);
+    id.into()
 }
 
 /// Returns whether a string has the format of a session ID.

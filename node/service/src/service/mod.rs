@@ -46,6 +46,8 @@ pub(crate) use format::INTERNAL_NAMESPACE;
 pub(crate) use forward::SessionIdCipher;
 #[doc(hidden)]
 pub use id_options::IdOptions;
+#[doc(hidden)]
+pub use ids::django_session_id;
 pub use ids::is_well_formed_session_id;
 pub use permit::RequestPermit;
 pub use protobuf::encode_session;
