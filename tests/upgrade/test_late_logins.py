@@ -7,6 +7,8 @@ import pytest
 
 from tests.support.cluster import Cluster
 from tests.support.polling import wait_until
+from tests.support.processes import run_combined
+from tests.support.redis_server import running_redis
 
 NO_USERS = '[[redis.prefix]]\nstarts_with = "sess:"\nprincipal = ""\n'
 # Twice the default of `engine.clock_offset_max_ms`. A logout this shortly before a key's creation still ends it.
@@ -80,3 +82,19 @@ def test_next_save_does_not_undo_a_global_logout(change, binaries, pytestconfig,
     # The surviving sessions now have a user, so a logout needs no further save.
     log_out("never")
     assert count_sessions(first) == expected | {"never": 0}
+
+
+def test_import_warns_about_a_node_that_would_undo_logouts(binaries, pytestconfig, stack, tmp_path):
+    def warns():
+        stores = [f"--from=redis://127.0.0.1:{redis.port}", f"--to=redis://127.0.0.1:{node.redis_port}"]
+        command = [binaries / "sojourn", "import", "redis", "--prefix=sess:", f"--state={tmp_path}/state", *stores]
+        return "upgrade all nodes first" in run_combined(*command)
+
+    old_binaries = pytestconfig.option.old_binaries or pytest.skip("needs --old-binaries")
+    redis = stack.enter_context(running_redis())
+    [node] = stack.enter_context(Cluster(old_binaries, tmp_path, eu=1)).start().nodes
+    assert warns()
+    node.stop()
+    node.start(binaries)
+    node.wait_until_ready()
+    assert not warns()

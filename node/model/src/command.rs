@@ -245,6 +245,15 @@ pub struct AttributePrecondition {
     pub value: Option<Value>,
 }
 
+impl AttributePrecondition {
+    /// Unstable. The condition that a rotation's login equals the stored one. No attribute has an empty name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn same_login() -> Self {
+        Self { name: "".into(), value: None }
+    }
+}
+
 /// The parameters for rotating the ID of a live session.
 #[derive(Debug, Clone)]
 pub struct RotateSessionId {

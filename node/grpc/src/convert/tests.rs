@@ -107,6 +107,7 @@ fn sample_requests() -> [Call; 7] {
             options: options(3, 1),
             end_if_replaced: true,
             short_id: true,
+            same_login: true,
         }),
         Call::Revoke(pb::RevokeRequest {
             namespace: namespace(),

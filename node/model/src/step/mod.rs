@@ -151,12 +151,24 @@ fn rotate_session_id(
         SessionIdStatus::Unknown => return Err(SessionCommandError::NotFound),
     }
     check_grace_period(rotate.grace_ms)?;
+    check_same_login(body, &rotate.update)?;
     let mut fragment = build_fragment(body, &rotate.update.changes, ctx)?;
     add_touch_to_fragment(&mut fragment, body, current_timeout_ms, &rotate.update, ctx);
     let rotation = body.ids.next_rotation(ctx.shown, rotate.secret, ctx.stamp, rotate.grace_ms, ctx.now_ms);
     fragment.ids = body.ids.write(ctx.dot, ctx.stamp.hlc, Some(rotation));
     let fragment = Some(apply_write(&mut state, fragment, ctx, format)?);
     Ok(StepOutput { state, fragment, reply })
+}
+
+fn check_same_login(body: &LiveSessionBody, update: &Update) -> Result<(), SessionCommandError> {
+    let Some(index) = update.expected.iter().position(|it| it.name.is_empty()) else { return Ok(()) };
+    let is_same =
+        update.changes.set_auth.clone().zip(body.auth.value()).is_some_and(|(mut login, stored)| {
+            // The node chooses this field, not the client.
+            login.epoch_seen.clone_from(&stored.epoch_seen);
+            login == *stored
+        });
+    is_same.then_some(()).ok_or(SessionCommandError::NotAsExpected { index })
 }
 
 fn record_session_id_replay(

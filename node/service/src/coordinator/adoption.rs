@@ -8,11 +8,12 @@ use sojourn_model::command::{Changes, Command, Create};
 use sojourn_model::directory::admission::LoginEvidence;
 use sojourn_model::session::{AuthState, Key, ReplicaId, SessionView};
 use sojourn_model::step::{SessionCommandError, build_adopted_session};
-use sojourn_replication::ReplicationStatusByRegion;
+use sojourn_replication::{Consistency, ReplicationStatusByRegion};
 use sojourn_storage::engine::{Durability, EngineError};
 
+use super::confirm::consistency_not_reached_error;
 use super::endings::SESSION_LIMIT_REASON;
-use super::principals::{SessionListEntryId, check_device_name};
+use super::principals::{PrincipalName, SessionListEntryId, check_device_name};
 use super::{
     CausalToken, CreateSessionRequest, Deadline, OperationOutcome, ReadOptions, RequestContext,
     RequestCoordinator, RequestedSession, ResolvedWriteOptions, SessionOperation, WaitReason, WriteResult,
@@ -199,7 +200,32 @@ impl RequestCoordinator {
             }
             listed => listed?,
         }
-        self.write_without_validity_check(target, command, options, deadline).await.map(drop)
+        let awaits_all = options.client_options.consistency == Some(Consistency::All);
+        self.write_without_validity_check(target, command, options, deadline).await?;
+        match &request.changes.changes.set_auth {
+            Some(login) if awaits_all && !login.principal.is_empty() => {
+                self.wait_until_listed_everywhere(
+                    PrincipalName { namespace, principal: &login.principal },
+                    deadline,
+                )
+                .await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A logout finds a double click's second session only through its own node's list.
+    async fn wait_until_listed_everywhere(
+        &self,
+        name: PrincipalName<'_>,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let (key, _) = self.list_of(name).current_record_key_and_expiry_ms(self.engine.trusted_wall_ms()?);
+        let Some(list) = self.engine.read(key).await? else { return Ok(()) };
+        let wait = deadline.remaining_wait_time(&*self.env.clock);
+        self.poll_until_replicated(key, &list, Consistency::All, wait)
+            .await
+            .map_err(|it| consistency_not_reached_error(&it.reached, &it.missing, None))
     }
 
     async fn list_adopted_session(

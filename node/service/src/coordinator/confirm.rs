@@ -60,7 +60,7 @@ impl RequestCoordinator {
     /// Polls other replicas until enough of them have the session state in `committed`. Used when a request
     /// wrote nothing because an earlier request had made the same change, so there is no write for replicas
     /// to confirm.
-    async fn poll_until_replicated(
+    pub(super) async fn poll_until_replicated(
         &self,
         key: Key,
         committed: &Record,
@@ -138,7 +138,7 @@ fn peer_record_includes_commit(fetched: &PeerRecord, committed: &Record) -> bool
 
 /// Builds the error that lists which regions have enough confirmations and which are still pending.
 /// `only_region` is set if the consistency level involves only one region.
-fn consistency_not_reached_error(
+pub(super) fn consistency_not_reached_error(
     reached: &ReplicaCountsByRegion,
     missing: &ReplicaCountsByRegion,
     only_region: Option<&str>,

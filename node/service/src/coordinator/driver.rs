@@ -86,7 +86,7 @@ impl RequestCoordinator {
                 WaitReason::QuorumRead(target, level) => {
                     progress
                         .quorum_read_result
-                        .set_result(self.merge_state_from_replicas(target, level, deadline).await);
+                        .set_result(self.prepare_quorum_read(target, level, deadline).await);
                     progress.loaded_records.clear();
                 }
                 WaitReason::SessionLookupOnReplicas(target, token) => {

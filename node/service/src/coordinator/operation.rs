@@ -102,7 +102,17 @@ impl RequestCoordinator {
     pub async fn resume_request(
         &self,
         context: RequestContext<'_>,
+        wait: WaitReason,
+        deadline: Deadline,
+    ) -> Result<OperationOutcome, Failure> {
+        self.resume_request_with(context, wait, false, deadline).await
+    }
+
+    pub(crate) async fn resume_request_with(
+        &self,
+        context: RequestContext<'_>,
         mut wait: WaitReason,
+        requires_same_login: bool,
         deadline: Deadline,
     ) -> Result<OperationOutcome, Failure> {
         let mut revoke_request = match context.operation {
@@ -113,6 +123,7 @@ impl RequestCoordinator {
             let mut plan = None;
             let outcome = self
                 .run_request_to_completion(wait, deadline, |progress| {
+                    progress.requires_same_login = requires_same_login;
                     self.advance_request(context, &mut plan, progress, ReadResult::from_record)
                 })
                 .await;

@@ -19,6 +19,8 @@ pub struct ResumableRequestState {
     /// Whether the request has passed admission control. If so, it counts toward the node's limit on
     /// in-flight requests, and has a deadline.
     pub(super) has_passed_admission_control: bool,
+    /// `RotateRequest.same_login`, for which the released request type has no field.
+    pub(super) requires_same_login: bool,
     pub(super) loaded_records: LoadedRecords,
     pub(super) causal_token_wait_result: WaitResult,
     pub(super) replication_progress: Option<ReplicationProgressSnapshot>,

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use sojourn_base::status::{Failure, ID_RESERVED_UNTIL_MS_METADATA_KEY, Reason};
-use sojourn_model::session::{DecodeError, SessionView};
+use sojourn_model::session::{DecodeError, SessionIdStatus, SessionView};
 use sojourn_replication::{Consistency, PeerRecord, ReadQuorumNotReached};
 use sojourn_storage::engine::Durability;
 
@@ -95,6 +95,12 @@ impl RequestCoordinator {
             progress,
         )
         .map(drop)
+        .map_err(|error| {
+            match progress.loaded_records.try_get_encoded_state(&self.engine, context.target_session.key) {
+                Ok(Some(state)) => self.add_id_reuse_time_to_error(error, &state),
+                _ => error,
+            }
+        })
     }
 
     fn read_and_validate_record<R>(
@@ -174,6 +180,33 @@ impl RequestCoordinator {
             }
             (error, _) => error,
         }
+    }
+
+    /// Brings this replica up to a read's consistency level. At `ALL`, a replaced ID is reported only once every replica
+    /// rejects it, so the read also sees any logout that a lagging one has accepted under that ID.
+    pub(super) async fn prepare_quorum_read(
+        &self,
+        target: RequestedSession,
+        level: Consistency,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        self.merge_state_from_replicas(target, level, deadline).await?;
+        if level == Consistency::All
+            && let Ok(Some(record)) = self.engine.read(target.key).await
+            && SessionView::open(&record.state, &self.decode_limits)?
+                .check_id(&target.shown, self.engine.trusted_wall_ms()?)
+                == SessionIdStatus::Replaced
+        {
+            let wait = deadline.remaining_wait_time(&*self.env.clock);
+            self.poll_until_replicated(target.key, &record, level, wait).await.map_err(|it| {
+                read_consistency_not_reached_error(&ReadQuorumNotReached {
+                    reached: it.reached,
+                    missing: it.missing,
+                })
+            })?;
+            self.merge_state_from_replicas(target, level, deadline).await?;
+        }
+        Ok(())
     }
 
     /// Fetches the session from as many replicas as the consistency level requires, and merges their states

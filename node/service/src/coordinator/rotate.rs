@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use sojourn_base::status::{Failure, Reason};
-use sojourn_model::command::{Command, Reply, RotateSessionId, Update};
+use sojourn_model::command::{AttributePrecondition, Command, Reply, RotateSessionId, Update};
 use sojourn_model::session::rotation::OLD_ID_GRACE_PERIOD_MS_MAX;
 use sojourn_model::session::{SessionIdSecretHash, SessionIdStatus, SessionView};
 
@@ -81,7 +81,9 @@ impl RequestCoordinator {
             WaitReason::SessionLookupOnReplicas(context.target_session, options.causal_token.clone())
         })?;
         let context = if self.is_current_id(rotated.target_session, progress)? { rotated } else { context };
-        let update = Update { changes: changes.clone(), touch: request.touch, ..Update::default() };
+        let expected =
+            progress.requires_same_login.then(AttributePrecondition::same_login).into_iter().collect();
+        let update = Update { changes: changes.clone(), touch: request.touch, expected, ..Update::default() };
         let command = Command::Rotate(RotateSessionId { secret: request.new_id, grace_ms, update });
         self.plan_write(context, Cow::Owned(command), device, options, progress)
     }

@@ -67,26 +67,39 @@ impl RequestCoordinator {
         self.write_requested_tombstone(key, &session, request, deadline).await
     }
 
-    /// Remembers the logout of a session that no replica has, and returns the error to report. `candidates` are its
-    /// possible keys while the ID key is being rotated.
+    /// Remembers the logout of a session that no replica had, and fails with `NOT_FOUND`. If a record has appeared,
+    /// returns it instead, so that the caller repeats the request. `candidates` are the session's possible keys while
+    /// the ID key is being rotated.
     pub(crate) async fn revoke_unknown_session(
         &self,
         namespace: &str,
         candidates: &[RequestedSession],
         request: &RevokeSessionRequest,
         deadline: Deadline,
-    ) -> Result<Failure, Failure> {
+    ) -> Result<RequestedSession, Failure> {
         for candidate in candidates {
-            // The session exists, so the ID is wrong.
             if self.engine.read(candidate.key).await?.is_some() {
-                return Ok(Failure::not_found());
+                return Ok(*candidate);
             }
         }
         let session = self.placeholder_session(namespace)?;
         for candidate in candidates {
             self.write_requested_tombstone(candidate.key, &session, request, deadline).await?;
         }
-        Ok(Failure::not_found().with_metadata(ID_RESERVED_UNTIL_MS_METADATA_KEY, session.retained_until_ms()))
+        // A merge keeps only the earlier reason. Each request writes and then reads, so the later of two concurrent
+        // ones learns that it has lost. That orders a logout against a renewal in the previous store.
+        for candidate in candidates {
+            self.merge_from_reachable_replicas(candidate.key, deadline.fraction(4, &*self.env.clock)).await;
+            if let Some(record) = self.engine.read(candidate.key).await?
+                && SessionView::open(&record.state, &self.decode_limits)?
+                    .revocation()
+                    .is_some_and(|earliest| *earliest.reason != *request.reason)
+            {
+                return Ok(*candidate);
+            }
+        }
+        Err(Failure::not_found()
+            .with_metadata(ID_RESERVED_UNTIL_MS_METADATA_KEY, session.retained_until_ms()))
     }
 
     async fn write_requested_tombstone(

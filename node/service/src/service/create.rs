@@ -38,9 +38,6 @@ impl SessionRequestService {
         }
         create.is_new_id = adopted_id.is_empty();
         if id_options.switched_at_ms != 0 {
-            if create.is_new_id {
-                return Err(Failure::invalid_field("switched_at_ms", "0 unless adopted_session_id is set"));
-            }
             // An older node would ignore the field in a forwarded request, and create a new login.
             self.coordinator.require_format_10("adopting a session")?;
         } else if !id_options.login_proof.is_empty() {

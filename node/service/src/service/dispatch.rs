@@ -40,6 +40,7 @@ impl SessionRequestService {
                 self.run_on_coordinator(
                     RequestContext { namespace, target_session, operation },
                     wait,
+                    &id_options,
                     deadline,
                 )
                 .await
@@ -112,13 +113,20 @@ impl SessionRequestService {
             }
         }
         match (new_session, operation) {
-            (Some((_, target)), SessionOperation::Create(create)) if id_options.switched_at_ms != 0 => {
-                Box::pin(self.adopt_session(route, target, create, deadline)).await
+            (Some((id, target)), SessionOperation::Create(create)) if id_options.switched_at_ms != 0 => {
+                Box::pin(self.adopt_session(
+                    RoutedRequest { session_id: &id, ..route },
+                    target,
+                    create,
+                    deadline,
+                ))
+                .await
             }
             (Some((id, target_session)), operation) => {
                 self.run_operation_with_new_session_id(
                     RequestContext { namespace, target_session, operation },
                     id,
+                    &id_options,
                     deadline,
                 )
                 .await
@@ -156,13 +164,9 @@ impl SessionRequestService {
             }
         }
         if let (Some(Err(_)), SessionOperation::Revoke(revoke)) = (&result, &*operation) {
-            return Err(Box::pin(self.coordinator.revoke_unknown_session(
-                route.namespace,
-                &targets,
-                revoke,
-                deadline,
-            ))
-            .await?);
+            let revoke = self.coordinator.revoke_unknown_session(route.namespace, &targets, revoke, deadline);
+            let found = Box::pin(revoke).await?;
+            return Box::pin(self.run_operation_locally(route, found, operation, deadline)).await;
         }
         result.unwrap_or_else(|| Err(Failure::not_found()))
     }
@@ -181,6 +185,7 @@ impl SessionRequestService {
                 .run_on_coordinator(
                     RequestContext { namespace, target_session, operation },
                     coordinator::WaitReason::AdmissionControl,
+                    id_options,
                     deadline,
                 )
                 .await;
@@ -203,8 +208,11 @@ impl SessionRequestService {
         let revoke_if_replaced = rotate.revoke_if_old_id_presented;
 
         let context = RequestContext { namespace, target_session, operation };
-        let response = self.run_operation_with_new_session_id(context, new_id, deadline).await;
+        let response = self.run_operation_with_new_session_id(context, new_id, id_options, deadline).await;
         match response {
+            Err(failure) if failure.reason() == Reason::NotAsExpected => {
+                Err(Failure::new(Reason::NotAsExpected, "the session's login differs from changes.set_auth"))
+            }
             Err(failure) if revoke_if_replaced => Err(self
                 .coordinator
                 .end_session_if_id_was_reused(namespace, target_session, failure, deadline)
@@ -219,9 +227,13 @@ impl SessionRequestService {
         &self,
         context: RequestContext<'_>,
         new_session_id: String,
+        id_options: &IdOptions,
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
-        match self.run_on_coordinator(context, coordinator::WaitReason::AdmissionControl, deadline).await {
+        match self
+            .run_on_coordinator(context, coordinator::WaitReason::AdmissionControl, id_options, deadline)
+            .await
+        {
             Ok(response) => Ok(SessionResponse { new_session_id, ..response }),
             Err(failure) => Err(failure.with_new_session_id(&new_session_id)),
         }
@@ -231,9 +243,13 @@ impl SessionRequestService {
         &self,
         context: RequestContext<'_>,
         wait: coordinator::WaitReason,
+        id_options: &IdOptions,
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
-        let outcome = self.coordinator.resume_request(context, wait, deadline).await?;
+        let outcome = self
+            .coordinator
+            .resume_request_with(context, wait, id_options.requires_same_login, deadline)
+            .await?;
         Ok(SessionResponse {
             outcome,
             session_key: context.target_session.key,

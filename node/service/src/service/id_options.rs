@@ -10,6 +10,7 @@ pub struct IdOptions {
     /// If not 0, the session is adopted from a store that the application used until then.
     pub(super) switched_at_ms: u64,
     pub(super) login_proof: Box<str>,
+    pub(super) requires_same_login: bool,
 }
 
 impl IdOptions {
@@ -21,8 +22,11 @@ impl IdOptions {
                 is_short: create.short_id,
                 switched_at_ms: create.switched_at_ms,
                 login_proof: create.login_proof.as_str().into(),
+                ..Self::default()
             },
-            Call::Rotate(rotate) => Self { is_short: rotate.short_id, ..Self::default() },
+            Call::Rotate(rotate) => {
+                Self { is_short: rotate.short_id, requires_same_login: rotate.same_login, ..Self::default() }
+            }
             _ => Self::default(),
         }
     }
@@ -36,7 +40,10 @@ impl IdOptions {
                 create.switched_at_ms = self.switched_at_ms;
                 create.login_proof = self.login_proof.to_string();
             }
-            Call::Rotate(rotate) => rotate.short_id = self.is_short,
+            Call::Rotate(rotate) => {
+                rotate.short_id = self.is_short;
+                rotate.same_login = self.requires_same_login;
+            }
             _ => {}
         }
         call

@@ -61,13 +61,21 @@ impl SessionRequestService {
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
         let RoutedRequest { namespace, session_id, id_options, .. } = route;
-        let candidates = self.list_storage_keys_to_try(namespace, session_id).await?;
+        let candidates = if request.is_new_id {
+            Default::default()
+        } else {
+            self.list_storage_keys_to_try(namespace, session_id).await?
+        };
         let name = user_of(namespace, &request.changes.changes);
         let evidence = self.read_login_proof(name, &id_options.login_proof).await?;
         let adoption =
             Adoption { namespace, request, switched_at_ms: id_options.switched_at_ms, evidence: &evidence };
         let (session_key, result) =
-            self.coordinator.adopt_session(adoption, target, &candidates, deadline).await?;
+            self.coordinator.adopt_session(adoption, target, &candidates, deadline).await.map_err(
+                |failure| {
+                    if request.is_new_id { failure.with_new_session_id(session_id) } else { failure }
+                },
+            )?;
         let reachable = RemoteSessionLookupClient::round_trips(&*self.replication);
         self.coordinator
             .wait_for_adoption_to_replicate(&result, |it| reachable.contains_key(it), deadline)
@@ -103,23 +111,17 @@ impl SessionRequestService {
         let Some(LoginProof { lineage, user_hash, mut evidence }) = LoginProof::decode(text) else {
             return Ok(LoginEvidence::default());
         };
-        let is_for_user = user_hash == hash_user(name);
-        if !is_for_user {
-            evidence.seen_logouts = VersionVector::new();
+        if user_hash != hash_user(name) {
+            // A proof cannot list another user's logouts, so only its time orders them.
+            evidence.seen_logouts = self.coordinator.load_global_logouts(name).await?;
+            if self.coordinator.has_global_logout_since(name, evidence.not_before_ms).await? {
+                evidence.seen_logouts = VersionVector::new();
+            }
         } else if lineage != self.local_cluster_instance_id()? {
             // A restore gives that cluster's logouts the same IDs.
             let seen = evidence.seen_logouts.dots.iter();
             evidence.seen_logouts.dots =
                 seen.map(|(origin, seq)| (origin.to_imported_origin(&lineage), *seq)).collect();
-            return Ok(evidence);
-        }
-        // A proof cannot list another user's logouts, or those that were restored later. Only its time orders them.
-        let mut unlisted = self.coordinator.load_global_logouts(name).await?;
-        unlisted.dots.retain(|origin, _| !is_for_user || origin.is_from_another_cluster());
-        if !unlisted.is_empty()
-            && !self.coordinator.has_global_logout_since(name, evidence.not_before_ms).await?
-        {
-            evidence.seen_logouts.merge(unlisted);
         }
         Ok(evidence)
     }
