@@ -33,6 +33,7 @@ APPLICATION_PACKAGES = [
     "esbuild@0.28.2",
     "fastify@5.12.10",
     "fastify-session-11.1@npm:@fastify/session@11.1.1",
+    "fastify-session-11.1.3@npm:@fastify/session@11.1.3",
     "passport@0.7.0",
     "socket.io@4.8.4",
     "socket.io-client@4.8.4",
@@ -75,6 +76,12 @@ def cluster(binaries, directory):
         yield cluster.up(config=NODE_CONFIG + provider_config)
 
 
+@pytest.fixture
+def wan_cluster(binaries, tmp_path):
+    with Cluster(binaries, tmp_path, eu=1, us=1) as cluster:
+        yield cluster.up("--wan", "40ms")
+
+
 @pytest.fixture(scope="module")
 def redis_url():
     tools.apt("redis-server")
@@ -107,7 +114,8 @@ def test_package_has_a_license_and_no_dependencies(tarball, tmp_path):
 
 
 @pytest.mark.parametrize("name", TESTS)
-def test_package(application, cluster, redis_url, name):
+def test_package(request, application, redis_url, name):
+    cluster = request.getfixturevalue("wan_cluster" if name.endswith("-wan") else "cluster")
     tools.apt("curl")
     # The tests must pass the cluster's CA themselves.
     env = {**cluster.environment(), "APP_PORT": reserve_ports(), "REDIS_URL": redis_url, "NODE_EXTRA_CA_CERTS": None}

@@ -7,7 +7,7 @@ import * as express from "sojourn-client/express";
 import { plainSession } from "./redis.mjs";
 import { startRollout } from "./rollout.mjs";
 import { browserWith, call, startApp } from "./site.mjs";
-import { fails, partitioned, us } from "./support.mjs";
+import { deferred, fails, partitioned, us } from "./support.mjs";
 
 const ADA = { user: "ada" };
 const destroy = (request) => call(request, "destroy");
@@ -210,4 +210,24 @@ test("removing the user in the middle of a renewal ends the new ID", async (t) =
     await browser.visit(before, logIn("ada"));
     assert.deepEqual(await browser.read(before), {}, method);
   }
+});
+
+test("a partition that begins during a renewal does not hide a Revoke", async (t) => {
+  const { client, namespace, before } = await startRollout(t);
+  const browser = await browserWith(before, ADA);
+  const [reached, resumed] = [deferred(), deferred()];
+  client.revoke = (...args) => {
+    delete client.revoke;
+    reached.resolve();
+    return resumed.promise.then(() => client.revoke(...args));
+  };
+  const renewing = browser.visit(before, logIn("ada"));
+  await reached.promise;
+  await partitioned(() =>
+    us
+      .revoke(browser.sessionId, { namespace })
+      .then(resumed.resolve)
+      .then(() => renewing),
+  );
+  assert.deepEqual(await browser.read(before), {});
 });

@@ -7,6 +7,7 @@ import { sojournSession } from "sojourn-client/express";
 import { urls } from "./cluster.mjs";
 import { allowOneSession, LOGOUTS, shop } from "./logouts.mjs";
 import { startProxy } from "./proxy.mjs";
+import { plainSession, redisStore } from "./redis.mjs";
 import { Browser, call, fieldsOf, SECRET, startApp } from "./site.mjs";
 import { connect, partitioned, replicasAgree, uniqueName } from "./support.mjs";
 
@@ -184,6 +185,25 @@ test("a logout under the old ID ends both logins of a double click", async (t) =
       [await browser.read(site.eu), await copy.read(site.eu), await shop.eu.listSessions(user)],
       [{}, {}, []],
     );
+  }
+});
+
+test("a logout with one cookie of a double click ends at least what it does with connect-redis", async (t) => {
+  const control = { eu: await startApp(t, plainSession(await redisStore(t)), passport.session()) };
+  const ours = await startShop(t);
+  for (const [site, region, during] of [
+    [control, "eu", connected],
+    [ours, "eu", connected],
+    [ours, "us", partitioned],
+  ]) {
+    for (const order of [(both) => both, (both) => both.reverse()]) {
+      const { user, browser, copy, first, second } = await doubleClick(site, region);
+      await during(() => first(copyFields).then(() => second(copyFields)));
+      const [leaving, other] = order([browser, copy]);
+      await leaving.clone().visit(site.eu, logOut);
+      assert.equal(await userOf(leaving, site.eu), null);
+      if (site === control) assert.equal(await userOf(other, site.eu), user);
+    }
   }
 });
 

@@ -1,7 +1,7 @@
+import { createHash } from "node:crypto";
 import {
   InvalidRequestError,
   LimitExceededError,
-  NotYetError,
   SessionEndedError,
   SessionNotFoundError,
   SojournError,
@@ -10,6 +10,7 @@ import {
 import { beforeKeeping } from "../keep-hooks.js";
 import { ignoreEnded, RENEWED_REASON, wasJustRenewed } from "../renewal.js";
 import { checkAdmission, hasSameIdentity, identityOf, ignoreUnknown, isUnknownId, isUnsupported } from "./admission.js";
+import { canReachAllReplicas, confirmFirstReason } from "./confirmation.js";
 import { type PreviousStore, PreviousStoreError } from "./previous-store.js";
 import { noteNewId, readNewIds } from "./renewal-notes.js";
 import { type Adoption, isUnresolved, type LoadOptions, Repository } from "./repository.js";
@@ -76,6 +77,9 @@ export class SwitchingRepository extends Repository {
     const wantedUser = this.#userOf(current);
     if (loadedUser && loadedUser !== wantedUser) return this.#displaceUser(loaded, current, userAgent);
     const isLogin = !loadedUser && !hasSameIdentity(loaded.snapshot, current, this.settings.user);
+    if (!loadedUser && wantedUser && !this.#hasSwitched && !(await this.#claim(loaded, wantedUser))) {
+      return this.#displaceUser(loaded, current, userAgent);
+    }
     // The proof comes first, so the load sees every logout that the proof would excuse.
     const newProof = isLogin ? await this.#issueProof(wantedUser) : undefined;
     const unchecked = isLogin || this.#hasSwitched ? undefined : await this.#loadPrevious(id);
@@ -89,7 +93,8 @@ export class SwitchingRepository extends Repository {
     const saved = await this.#savePrevious({ id, snapshot: current, loginProof: newProof ?? loaded.loginProof });
     const adopted = await this.#deleteIfEnded(id, super.load(id).catch(ignoreUnknown));
     if (!adopted) return saved;
-    if (this.#userOf(adopted.snapshot) !== latestUser) await this.#previous.destroy(id).catch(ignore);
+    // Instances with the old code must not serve a login that may lose in Sojourn.
+    if (isLogin || this.#userOf(adopted.snapshot) !== latestUser) await this.#previous.destroy(id).catch(ignore);
     return super.save(loaded, current, userAgent, adopted);
   }
 
@@ -103,8 +108,8 @@ export class SwitchingRepository extends Repository {
     let latest: Stored;
     try {
       latest = await this.load(previous.id, { userAgent });
-      // A new ID in the previous store would escape that region's revocation, but a rotation cannot.
-      if (latest.isUnverified) {
+      // A new ID in the previous store would escape an unreachable replica's revocation, but a rotation cannot.
+      if (!latest.session && !(await canReachAllReplicas(this.settings.client, previous.id))) {
         latest = await this.#adopt(latest, userAgent);
         await this.#previous.destroy(previous.id).catch(ignore);
       }
@@ -141,8 +146,18 @@ export class SwitchingRepository extends Repository {
   }
 
   /**
-   * Saves a write that removes or replaces a user. The previous store cannot reject the stale write that would bring
-   * them back, so the session moves to Sojourn first, even before the switch.
+   * Whether `principal` is certain to be the first to log in to this anonymous session. The previous store has no
+   * compare-and-set, so the earliest tombstone of a derived ID decides. Each login changes the proof, and thus that ID.
+   */
+  async #claim({ id, loginProof }: Stored, principal: string): Promise<boolean> {
+    const digest = (...parts: unknown[]): string => createHash("sha256").update(JSON.stringify(parts)).digest("hex");
+    const reason = `login_claim.${digest(id, principal).slice(0, 32)}`;
+    return (await this.#revokeEverywhere(digest("login claim", id, loginProof), reason)) === reason;
+  }
+
+  /**
+   * Saves a write that removes, replaces or competes with a user. The previous store cannot reject the write that would
+   * bring them back, so the session moves to Sojourn first, even before the switch.
    */
   async #displaceUser(loaded: Stored, current: Snapshot, userAgent: string | undefined): Promise<Stored | undefined> {
     const { id } = loaded;
@@ -170,18 +185,13 @@ export class SwitchingRepository extends Repository {
   }
 
   async #find(id: string, options: LoadOptions): Promise<Stored | undefined> {
-    // A read that touches reports an expired session like an unknown one. Only an adoption would notice that.
+    // At older nodes, a read that touches reports an expired session like an unknown one. Only an adoption notices.
     const touch = options.touch && this.#hasSwitched;
-    let isUnverified = false;
-    const known = await super.load(id, { ...options, touch }).catch((error: unknown) => {
-      isUnverified = error instanceof NotYetError;
-      return ignoreUnknown(error);
-    });
+    const known = await super.load(id, { ...options, touch }).catch(ignoreUnknown);
     if (known) return options.touch && !touch ? super.load(id, { touch: true, causalToken: known.causalToken }) : known;
     const found = await this.#loadPrevious(id);
     if (!found) return undefined;
     if (this.#hasSwitched) return this.#adopt(found, options.userAgent);
-    found.isUnverified = isUnverified;
     found.renewalProof = await checkAdmission(this.settings, found).catch((error: unknown) =>
       this.#warnIfUncheckable(error),
     );
@@ -227,7 +237,7 @@ export class SwitchingRepository extends Repository {
     // This writes the note and then reads Sojourn, and a logout does the reverse, so one of them sees the other.
     const adopted = await super.load(previous.id).catch(ignoreUnknown).catch(ignoreEnded);
     // An adopted session has an owner only after a change of user.
-    const { firstReason } = await this.#revokeUnadopted(previous.id, adopted?.owner ? "replaced" : RENEWED_REASON);
+    const firstReason = await this.#revokeEverywhere(previous.id, adopted?.owner ? "replaced" : RENEWED_REASON);
     await this.#previous.destroy(previous.id).catch(ignore);
     if (firstReason !== RENEWED_REASON) return { ...planned, renewed };
     const save = (_: string, snapshot: Snapshot): Promise<Stored | undefined> =>
@@ -244,6 +254,12 @@ export class SwitchingRepository extends Repository {
     const first = firstId === undefined ? undefined : await this.load(firstId).catch(ignoreEnded);
     if (!first || this.#userOf(first.snapshot) !== planned.principal) return planned;
     return this.#renewPrevious(planned, id, planned.previous);
+  }
+
+  /** Returns the reason of the ID's earliest revocation at any replica, or `undefined` if one is unreachable. */
+  async #revokeEverywhere(id: string, reason: string): Promise<string | undefined> {
+    const { hasTombstone, firstReason } = await this.#revokeUnadopted(id, reason);
+    return hasTombstone && firstReason === reason ? confirmFirstReason(this.settings.client, id, reason) : firstReason;
   }
 
   /** Leaves a tombstone, which keeps a stale save or a racing adoption from undoing the logout. */
