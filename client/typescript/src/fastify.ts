@@ -1,24 +1,29 @@
 import { AsyncLocalStorage } from "node:async_hooks";
-import { ConflictError, SessionEndedError } from "./errors.js";
+import { ConflictError, SessionRotatedError } from "./errors.js";
+import {
+  generationOf,
+  LOGIN_GENERATION_FIELD,
+  METADATA_FIELD,
+  staleGenerationError,
+  toSnapshot,
+} from "./fastify/generation.js";
+import { Visit } from "./fastify/visit.js";
 import { ignoreEnded } from "./renewal.js";
+import { requestScope } from "./request-scope.js";
 import { type Callback, notify } from "./store/callbacks.js";
 import { openRepository, type StoreOptions } from "./store/options.js";
 import { ignoreUnresolved, isUnresolved, type Repository } from "./store/repository.js";
-import { type SessionData, Snapshot } from "./store/snapshot.js";
+import type { SessionData, Snapshot } from "./store/snapshot.js";
 import type { Stored } from "./store/stored.js";
 import { rejectUnknownOptions } from "./validation.js";
 
-/** Since @fastify/session 11.2, `regenerate` keeps the store's ID, and changes the generation in this field. */
-const METADATA_FIELD = "__fastifySessionMetadata";
-/** The generation that the login was granted to. Another region's concurrent generation must not inherit the login. */
-const LOGIN_GENERATION_FIELD = "__sojournLoginGeneration";
 /** The plugin copies only enumerable fields from `get` to the session that it later saves. */
 const BASELINE_FIELD = "__sojournBaseline";
 
 export type SojournStoreOptions = Omit<StoreOptions, "previous">;
 
 /** Returns what a request has loaded. As a function, it is left out of JSON. */
-type Baseline = () => Stored;
+type Baseline = () => { stored: Stored; visit: Visit };
 
 /** The baselines of session objects that have been saved. */
 const lastSaved = new WeakMap<object, Stored>();
@@ -39,9 +44,20 @@ export class SojournStore {
   }
 
   get<Session>(id: string, callback: Callback<Session | null>): void {
-    notify(this.#get(id) as Promise<Session | null>, (error, found) => {
-      if (isUnresolved(error)) this.#unresolvedId.run(id, () => callback(null, null));
-      else callback(error, found);
+    notify(this.#repository.load(id, { touch: true }).catch(ignoreEnded), (error, stored) => {
+      if (isUnresolved(error)) return this.#unresolvedId.run(id, () => callback(null, null));
+      if (!stored) return callback(error, null);
+      const { [LOGIN_GENERATION_FIELD]: loginGeneration, ...data } = stored.snapshot.toData();
+      if (loginGeneration !== undefined && loginGeneration !== generationOf(id, stored.snapshot))
+        return callback(null, null);
+      // A reload continues the request's visit.
+      const visit = this.#visitOf(id) ?? new Visit(this.#repository, this, stored);
+      const session = {
+        regenerate: visit.createRegenerate(stored),
+        ...data,
+        [BASELINE_FIELD]: () => ({ stored, visit }),
+      };
+      requestScope.run(visit, () => callback(null, session as Session));
     });
   }
 
@@ -54,14 +70,17 @@ export class SojournStore {
     const saving = this.#compareAndSet(id, generation, session as SessionData)
       .catch(ignoreEnded)
       .then((isCurrent) => {
-        if (isCurrent) return;
-        const message = "the session has ended or was regenerated";
-        throw new SessionEndedError({ code: "ENOENT", reason: "SESSION_NOT_FOUND", message });
+        if (!isCurrent) throw staleGenerationError();
       });
     notify(saving, callback);
   }
 
   destroy(id: string, callback?: Callback): void {
+    const visit = this.#visitOf(id);
+    if (visit) {
+      visit.destroy(id, callback);
+      return;
+    }
     const endings = [this.#repository.end(id, undefined, "logout"), this.#endUnresolved()];
     notify(
       Promise.all(endings).then(() => {}),
@@ -69,57 +88,61 @@ export class SojournStore {
     );
   }
 
+  #visitOf(id: string): Visit | undefined {
+    const scope = requestScope.getStore();
+    return scope instanceof Visit && scope.store === this && scope.resolveOwnId(id) ? scope : undefined;
+  }
+
   async #endUnresolved(): Promise<void> {
     const id = this.#unresolvedId.getStore();
     if (id !== undefined) await this.#repository.end(id, undefined, "logout");
   }
 
-  async #get(id: string): Promise<SessionData | null> {
-    const stored = await this.#repository.load(id, { touch: true }).catch(ignoreEnded);
-    if (!stored) return null;
-    const { [LOGIN_GENERATION_FIELD]: loginGeneration, ...data } = stored.snapshot.toData();
-    if (loginGeneration !== undefined && loginGeneration !== generationOf(id, stored.snapshot)) return null;
-    return { ...data, [BASELINE_FIELD]: () => stored };
+  async #save(loaded: Stored, current: Snapshot): Promise<Stored | undefined> {
+    try {
+      return await this.#repository.save(loaded, current);
+    } catch (error) {
+      // A logout also applies under a renewed ID.
+      if (error instanceof SessionRotatedError && current.logsOut(loaded.snapshot, this.#repository.settings.user)) {
+        await this.#repository.end(loaded.id, loaded, "logout");
+      }
+      throw error;
+    }
   }
 
   async #set(id: string, data: SessionData): Promise<void> {
-    const current = this.#snapshot(id, data);
     let loaded = baselineOf(id, data);
+    const current = toSnapshot(id, data, loaded, this.#repository.settings.user);
     // A new session replaces the cookie, so no later logout could name the unresolved one.
     if (!loaded) await this.#endUnresolved().catch(ignoreUnresolved);
     try {
-      if (!loaded) return void lastSaved.set(data, await this.#repository.create(id, current));
+      if (!loaded) return noteSaved(data, await this.#repository.create(id, current));
     } catch (error) {
       if (!(error instanceof ConflictError)) throw error;
       loaded = await this.#repository.load(id);
     }
-    lastSaved.set(data, (await this.#repository.save(loaded, current)) ?? loaded);
+    noteSaved(data, (await this.#save(loaded, current)) ?? loaded);
   }
 
   async #compareAndSet(id: string, generation: string, data: SessionData): Promise<boolean> {
-    const current = this.#snapshot(id, data);
     const loaded = baselineOf(id, data) ?? (await this.#repository.load(id));
     if (generationOf(id, loaded.snapshot) !== generation) return false;
-    const saved = await this.#repository.save(loaded, current);
-    lastSaved.set(data, saved ?? loaded);
+    const current = toSnapshot(id, data, loaded, this.#repository.settings.user);
+    const saved = await this.#save(loaded, current);
+    noteSaved(data, saved ?? loaded);
     if (saved && saved !== loaded) return true;
     // Nothing was written, so nothing has checked the generation.
     return generationOf(id, (await this.#repository.load(id)).snapshot) === generationOf(id, current);
   }
-
-  #snapshot(id: string, data: SessionData): Snapshot {
-    const snapshot = new Snapshot(data);
-    if (snapshot.principal(this.#repository.settings.user) === undefined) return snapshot;
-    return new Snapshot({ ...data, [LOGIN_GENERATION_FIELD]: generationOf(id, snapshot) });
-  }
 }
 
-function generationOf(id: string, snapshot: Snapshot): string {
-  return (snapshot.field(METADATA_FIELD) as { generation?: string } | undefined)?.generation ?? id;
+function noteSaved(data: SessionData, stored: Stored): void {
+  lastSaved.set(data, stored);
+  (data[BASELINE_FIELD] as Baseline | undefined)?.().visit.noteSaved(stored);
 }
 
 /** Applications copy fields into a regenerated session, and with them the baseline of the earlier one. */
 function baselineOf(id: string, data: SessionData): Stored | undefined {
-  const stored = lastSaved.get(data) ?? (data[BASELINE_FIELD] as Baseline | undefined)?.();
+  const stored = lastSaved.get(data) ?? (data[BASELINE_FIELD] as Baseline | undefined)?.().stored;
   return stored?.id === id ? stored : undefined;
 }

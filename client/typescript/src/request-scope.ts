@@ -4,7 +4,8 @@ import { isSessionUndetermined } from "./error-mapping.js";
 import { InvalidRequestError, SessionEndedError } from "./errors.js";
 
 export interface RequestScope {
-  readonly sessionId: string;
+  /** Returns the ID to keep if `id` names the request's own session. */
+  resolveOwnId(id: string): string | undefined;
   /** Calls `send`, which logs out `principal`, or the whole namespace if that is undefined. */
   observeLogout<Result>(principal: string | undefined, send: () => Promise<Result>): Promise<Result>;
 }
@@ -18,9 +19,10 @@ export async function sendLogout<Result>(
 ): Promise<Result> {
   const scope = requestScope.getStore();
   if (!scope) return send(keep);
-  if (!keep || keep !== scope.sessionId) return scope.observeLogout(principal, () => send(keep));
+  const ownId = keep && scope.resolveOwnId(keep);
+  if (!ownId) return scope.observeLogout(principal, () => send(keep));
   try {
-    return await send(keep);
+    return await send(ownId);
   } catch (error) {
     if (!isKeepRejected(error)) throw error;
     // The request's own ID is not mistyped. Whoever has a copy of the cookie must not be able to block the logout.

@@ -1,20 +1,25 @@
 // The store for @fastify/session, whose interface changed in version 11.2.
+// In 11.1.3, the plugin's `regenerate` destroys the old session, and in 11.1.1 it does not.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import cookie from "@fastify/cookie";
 import current from "@fastify/session";
 import fastify from "fastify";
 import earlier from "fastify-session-11.1";
+import patched from "fastify-session-11.1.3";
 import { SojournStore } from "sojourn-client/fastify";
+import { allowOneSession, LOGOUTS, shop } from "./logouts.mjs";
+import { fastifyRedisStore } from "./redis.mjs";
 import { Browser, browserWith, handlers } from "./site.mjs";
-import { eu, partitioned, uniqueName, us } from "./support.mjs";
+import { eu, partitioned, replicasAgree, uniqueName, us } from "./support.mjs";
 
-function start(t, plugin, client) {
+function start(t, plugin, client, options = {}) {
   const app = fastify({ forceCloseConnections: true }).register(cookie);
   app.register(plugin, {
     store: new SojournStore({ client }),
     secret: "s".repeat(32),
     cookie: { secure: false, maxAge: 3_600_000 },
+    ...options,
   });
   app.get("/:handler", async (request) => JSON.stringify((await handlers[request.params.handler](request)) ?? null));
   t.after(() => app.close());
@@ -31,7 +36,32 @@ const logIn = (user) => async (request) => {
   request.session.user = user;
 };
 
-for (const [version, plugin] of Object.entries({ 11.1: earlier, 11.2: current })) {
+const connected = (action) => action();
+const idOf = ({ session }) => session.sessionStoreId ?? session.sessionId;
+const userOf = async (browser, url) => (await read(browser, url)).user;
+const keepFields = ({ session }) => session.regenerate(["user", "oidc_sid"]);
+
+/** Returns how many of a double click's two cookies are logged in, for each way to regenerate. */
+async function doubleClick(urls, during) {
+  const user = uniqueName();
+  const clicks = [];
+  for (const [fields, handler] of [
+    [{ user }, logIn(user)],
+    [{ user }, keepFields],
+    [{ cart: 1 }, logIn(user)],
+  ]) {
+    const browser = await browserWith(urls[0], fields);
+    const browsers = [browser, browser.clone()];
+    clicks.push({ browsers, handler, requests: await Promise.all(browsers.map((it, index) => it.pause(urls[index]))) });
+  }
+  await during(() => Promise.allSettled(clicks.flatMap(({ requests, handler }) => requests.map((it) => it(handler)))));
+  await replicasAgree();
+  const count = async ({ browsers }) =>
+    (await Promise.all(browsers.map((it) => userOf(it, urls[0])))).filter(Boolean).length;
+  return Promise.all(clicks.map(count));
+}
+
+for (const [version, plugin] of Object.entries({ "11.1.1": earlier, "11.1.3": patched, 11.2: current })) {
   test(`${version}: logins, parallel writes and global logout`, async (t) => {
     const url = await start(t, plugin, eu);
     const user = uniqueName();
@@ -59,6 +89,146 @@ for (const [version, plugin] of Object.entries({ 11.1: earlier, 11.2: current })
       await browser.visit(url, handler);
       await finish({ mfa: true });
       assert.deepEqual(await read(browser, url), expected);
+    }
+  });
+
+  test(`${version}: both cookies of a double click work`, async (t) => {
+    const control = await start(t, plugin, eu, { store: await fastifyRedisStore(t) });
+    assert.deepEqual(await doubleClick([control, control], connected), Array(3).fill(plugin === current ? 1 : 2));
+    const [here, there] = [await start(t, plugin, eu), await start(t, plugin, us)];
+    const counts = [];
+    for (const [url, during] of [
+      [here, connected],
+      [there, connected],
+      [there, partitioned],
+    ]) {
+      counts.push(await doubleClick([here, url], during));
+    }
+    assert.equal(counts.join(" "), "2,2,2 2,2,2 2,2,2");
+  });
+
+  test(`${version}: at the session limit, a double click leaves the first cookie`, async (t) => {
+    await allowOneSession(t);
+    const url = await start(t, plugin, shop.eu);
+    const user = uniqueName();
+    const browser = await browserWith(url, { user });
+    for (const resume of [await browser.pause(url), await browser.pause(url)]) await resume(logIn(user));
+    assert.equal(await userOf(browser, url), user);
+  });
+
+  test(`${version}: no renewal escapes a concurrent logout`, async (t) => {
+    const escaped = [];
+    for (const [region, during] of Object.entries({ eu: connected, us: partitioned })) {
+      const url = await start(t, plugin, shop[region]);
+      const races = [];
+      // These two would also end the other cases' sessions.
+      for (const [name, end] of LOGOUTS.filter(([name]) => !["namespace logout", "eviction"].includes(name))) {
+        for (const isMidway of [false, true]) {
+          const user = uniqueName();
+          const browser = await browserWith(url, { user, oidc_sid: user });
+          let id;
+          const resume = await browser.pause(url, async (request) => {
+            if (isMidway) await request.session.regenerate();
+            id = idOf(request);
+          });
+          const finish = isMidway ? ({ session }) => session.set("user", user) : logIn(user);
+          // 11.2 fails the request.
+          races.push({ name, browser, run: () => end(user, id).then(() => resume(finish).catch(() => {})) });
+        }
+      }
+      await during(() => Promise.all(races.map(({ run }) => run())));
+      for (const { name, browser } of races) if (await userOf(browser, url)) escaped.push(`${name} (${region})`);
+    }
+    assert.equal(escaped.join(), "");
+  });
+
+  test(`${version}: a logout under the old ID ends both logins of a double click`, async (t) => {
+    const url = await start(t, plugin, eu);
+    for (const logOut of [
+      (it) => it.session.destroy(),
+      (it) => void delete it.session.user,
+      (it) => it.session.regenerate(),
+    ]) {
+      const user = uniqueName();
+      const browser = await browserWith(url, { user });
+      const [first, second, ending] = await Promise.all([1, 2, 3].map(() => browser.clone().pause(url)));
+      await first(logIn(user));
+      await second(logIn(user));
+      await ending(logOut);
+      assert.deepEqual(await eu.listSessions(user), [], String(logOut));
+    }
+  });
+
+  test(`${version}: the other devices are logged out even if the caller cannot be kept`, async (t) => {
+    const url = await start(t, plugin, eu);
+    const user = uniqueName();
+    for (const interfere of [logIn(user), (it) => it.session.destroy(), (it) => void delete it.session.user]) {
+      const [browser, device] = [await browserWith(url, { user }), await browserWith(url, { user })];
+      const copy = browser.clone();
+      const resume = await browser.pause(url);
+      await copy.visit(url, interfere);
+      await resume((request) => eu.endAllSessions(user, { keep: idOf(request) }));
+      assert.deepEqual([await read(copy, url), await read(device, url)], [{}, {}]);
+    }
+  });
+
+  test(`${version}: a request can combine regenerate with its other calls`, async (t) => {
+    const url = await start(t, plugin, eu, { saveUninitialized: false, rolling: false });
+    const steps = {
+      regenerate: ({ session }) => new Promise((resolve) => session.regenerate(resolve)).then(assert.ifError),
+      keepFields,
+      same: ({ session }, user) => session.set("user", user),
+      other: ({ session }) => session.set("user", "bob"),
+      save: ({ session }) => session.save(),
+      reload: ({ session }) => session.reload(),
+      destroy: ({ session }) => session.destroy(),
+      destroyOld: ({ sessionStore }, _, id) => new Promise((resolve) => sessionStore.destroy(id, resolve)),
+      endAll: (_, user) => eu.endAllSessions(user),
+      keep: (request, user) => eu.endAllSessions(user, { keep: idOf(request) }),
+      keepOld: (_, user, keep) => eu.endAllSessions(user, { keep }),
+    };
+    for (const [plan, outcome] of Object.entries({
+      regenerate: "nobody",
+      "regenerate other": "other",
+      "regenerate same destroy": "nobody",
+      "regenerate same keep": "same",
+      "regenerate keep same": "same",
+      "keepFields keepOld": "same",
+      "keepFields endAll": "nobody",
+      "endAll regenerate same": "same",
+      "regenerate endAll same": "same",
+      "regenerate regenerate same": "same",
+      "regenerate same save regenerate same": "same",
+      "other save regenerate other": "other",
+      "regenerate reload same": "same",
+      "keepFields reload keepFields keep": "same",
+      "reload regenerate same destroyOld": "same",
+      "regenerate same destroyOld": "same",
+      "destroyOld regenerate same": "same",
+    })) {
+      const user = uniqueName();
+      const browser = await browserWith(url, { user });
+      const copy = browser.clone();
+      await browser.visit(url, async (request) => {
+        const id = idOf(request);
+        for (const step of plan.split(" ")) await steps[step](request, user, id);
+      });
+      await browser.write(url, { next: 1 });
+      assert.deepEqual(
+        [plan, await userOf(browser, url), await userOf(copy, url), (await eu.listSessions(user)).length],
+        [plan, { same: user, other: "bob" }[outcome], undefined, Number(outcome === "same")],
+      );
+    }
+  });
+
+  test(`${version}: behind a wrapper, the plugin's own regenerate works`, async (t) => {
+    const inner = new SojournStore({ client: eu });
+    const store = new Proxy({}, { get: (_, method) => inner[method]?.bind(inner) });
+    const [wrapped, direct] = [await start(t, plugin, eu, { store }), await start(t, plugin, eu)];
+    const browser = await browserWith(wrapped, { cart: 1 });
+    for (const url of [wrapped, wrapped, direct, wrapped]) {
+      await browser.visit(url, logIn("ada"));
+      assert.deepEqual(await read(browser, direct), { user: "ada", cart: 1 });
     }
   });
 

@@ -1,6 +1,6 @@
 import type { Request } from "express";
 import session from "express-session";
-import { Snapshot } from "../store/snapshot.js";
+import { peekUser } from "../store/snapshot.js";
 import type { UserSelector } from "../store/user.js";
 
 /**
@@ -40,11 +40,6 @@ export class ProvisionalId {
   }
 
   #currentUser(): string | undefined {
-    try {
-      return new Snapshot(this.#data).principal(this.user);
-    } catch {
-      // The save reports the error.
-      return undefined;
-    }
+    return peekUser(this.#data, this.user);
   }
 }

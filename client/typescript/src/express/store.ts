@@ -3,15 +3,15 @@ import type { Request } from "express";
 import session from "express-session";
 import type { RequestScope } from "../request-scope.js";
 import { type Callback, notify } from "../store/callbacks.js";
+import { OperationQueue } from "../store/queue.js";
 import { ignoreUnresolved, type Repository } from "../store/repository.js";
 import { COOKIE_ATTRIBUTE, Snapshot } from "../store/snapshot.js";
 import type { Renewal, Stored } from "../store/stored.js";
+import { TrackedSession } from "../store/tracked-session.js";
 import { CompanionCookies, CookieRecorder } from "./cookies.js";
 import { watchForLogout } from "./logout-watch.js";
 import { ProvisionalId } from "./provisional-id.js";
-import { OperationQueue } from "./queue.js";
 import type { Saver } from "./response-hold.js";
-import { TrackedSession } from "./tracked-session.js";
 import { Visitor } from "./visitor.js";
 
 export interface MiddlewareSettings {
@@ -67,12 +67,12 @@ export class RequestStore extends session.Store implements Saver, RequestScope {
     });
   }
 
-  get sessionId(): string {
-    return this.#request.sessionID;
+  resolveOwnId(id: string): string | undefined {
+    return id === this.#request.sessionID ? id : undefined;
   }
 
   observeLogout<Result>(principal: string | undefined, send: () => Promise<Result>): Promise<Result> {
-    const tracked = this.#sessions.get(this.sessionId);
+    const tracked = this.#sessions.get(this.#request.sessionID);
     return tracked && !this.#head ? tracked.observeLogout(principal, send) : send();
   }
 

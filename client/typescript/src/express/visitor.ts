@@ -2,8 +2,8 @@ import type { Cookie } from "express-session";
 import { ignoreEnded, wasJustRenewed } from "../renewal.js";
 import { ignoreUnresolved, isUnresolved, type Repository } from "../store/repository.js";
 import type { Stored } from "../store/stored.js";
+import type { TrackedSession } from "../store/tracked-session.js";
 import type { CompanionCookies } from "./cookies.js";
-import type { TrackedSession } from "./tracked-session.js";
 
 /**
  * Maps a browser's cookies to a session, and the session back to cookies.

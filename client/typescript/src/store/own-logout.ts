@@ -1,5 +1,5 @@
-// A request may log its user out everywhere, and then log them in again. That login must survive only this logout, so
-// the session must be live just before it, and the new one is admitted with a proof from just after it.
+// A request may log its user out everywhere, and then log them in again. The session must be live just before that
+// call, and the new one is admitted with a proof from just after it, so any later logout ends it.
 // A failed check never fails the logout. It only leaves the login to be discarded.
 import { isDeepStrictEqual } from "node:util";
 import { SessionRevokedError } from "../errors.js";

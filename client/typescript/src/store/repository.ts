@@ -90,13 +90,14 @@ export class Repository {
     } catch (error) {
       if (!(error instanceof ConflictError)) ignoreEnded(error);
       if (!wasJustRenewed(error)) return planned;
-      return { ...planned, save: (id, current) => createSibling(client, planned, id, current) };
+      return { ...planned, needsSibling: true, save: (id, current) => createSibling(client, planned, id, current) };
     }
   }
 
   /** Ends the login of a renewal whose user was not saved again. Returns a causal token, if there is one. */
-  async abandon({ previous, renewed }: Renewal, reason: string): Promise<string | undefined> {
-    if (!renewed?.session) return this.end(previous.id, previous, reason);
+  async abandon({ previous, renewed, needsSibling }: Renewal, reason: string): Promise<string | undefined> {
+    // Ending the original also ends its siblings.
+    if (!renewed?.session || needsSibling) return this.end(previous.id, previous, reason);
     const causalToken = await this.end(renewed.id, renewed, reason);
     await endSiblings(this.settings.client, renewed.session, { reason });
     return causalToken;

@@ -55,6 +55,12 @@ export class Snapshot {
     return toPrincipal(user(this.#parseFields(user === defaultUser ? DEFAULT_USER_FIELDS : undefined)));
   }
 
+  /** Whether this removes or replaces the user of `earlier`. */
+  logsOut(earlier: Snapshot, user: UserSelector): boolean {
+    const principal = earlier.principal(user);
+    return principal !== undefined && principal !== this.principal(user);
+  }
+
   field(name: string): unknown {
     const text = this.#fields.get(name);
     return text === undefined ? undefined : JSON.parse(text);
@@ -95,6 +101,15 @@ export class Snapshot {
     const fields: Attributes = {};
     for (const name of names) if (name !== "__proto__") fields[name] = this.field(name);
     return fields;
+  }
+}
+
+/** Returns the user of a session that is not saved yet. If that fails, the save reports the error. */
+export function peekUser(session: object, user: UserSelector): string | undefined {
+  try {
+    return new Snapshot(session).principal(user);
+  } catch {
+    return undefined;
   }
 }
 

@@ -36,8 +36,6 @@ export interface Stored {
   loginProof?: string;
   /** The proof for another record that continues this login. It excuses no logout that followed the load. */
   renewalProof?: string;
-  /** Whether an unreachable region may have revoked this session of the previous store. */
-  isUnverified?: boolean;
 }
 
 /** A logged-in session between its `regenerate` and the next save. */
@@ -47,6 +45,8 @@ export interface Renewal {
   userAgent: string | undefined;
   /** The session under the ID that only the same user may get. If absent, any new ID will do. */
   renewed?: Stored;
+  /** Whether another request has renewed the session first, so that `save` tries to create a sibling. */
+  needsSibling?: boolean;
   /** Saves the same user under the new ID. Absent if their login has ended. */
   save?: (id: string, current: Snapshot) => Promise<Stored | undefined>;
 }

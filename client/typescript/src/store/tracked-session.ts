@@ -1,9 +1,9 @@
 import { SessionEndedError, UsageError } from "../errors.js";
-import { identityOf } from "../store/admission.js";
-import { hasSameLogin, proveLogout, renewAfterLogout } from "../store/own-logout.js";
-import type { Repository } from "../store/repository.js";
-import type { Snapshot } from "../store/snapshot.js";
-import type { Renewal, Stored } from "../store/stored.js";
+import { identityOf } from "./admission.js";
+import { hasSameLogin, proveLogout, renewAfterLogout } from "./own-logout.js";
+import type { Repository } from "./repository.js";
+import type { Snapshot } from "./snapshot.js";
+import type { Renewal, Stored } from "./stored.js";
 
 /** What one request knows about one session ID. */
 export class TrackedSession {
@@ -48,9 +48,8 @@ export class TrackedSession {
     } catch (error) {
       this.noteEnded(error);
       const { user } = this.repository.settings;
-      const loadedUser = loaded?.snapshot.principal(user);
       // This is a logout. It also applies under a renewed ID, and a login that follows is not a renewal.
-      if (loadedUser !== undefined && loadedUser !== current.principal(user)) await this.end("logout");
+      if (loaded && current.logsOut(loaded.snapshot, user)) await this.end("logout");
       return undefined;
     }
   }
@@ -87,11 +86,14 @@ export class TrackedSession {
 
   /** Returns `undefined` if `regenerate` must end the session instead. */
   async renew(planned: Renewal, generateId: () => string): Promise<Renewal | undefined> {
-    const renewal = this.#proofAfterLogout
-      ? renewAfterLogout(this.repository, planned, this.#proofAfterLogout)
-      : await this.repository.renew(planned, generateId);
+    const renewal = this.renewAfterOwnLogout(planned) ?? (await this.repository.renew(planned, generateId));
     if (renewal?.save) this.#retire();
     return renewal;
+  }
+
+  /** Returns `undefined` unless a logout that this request sent has ended the session. */
+  renewAfterOwnLogout(planned: Renewal): Renewal | undefined {
+    return this.#proofAfterLogout ? renewAfterLogout(this.repository, planned, this.#proofAfterLogout) : undefined;
   }
 
   noteEnded(error: unknown): undefined {
