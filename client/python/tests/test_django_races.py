@@ -255,6 +255,7 @@ def test_a_renewal_does_not_undo_a_change_of_the_login(key, proxy, user, change)
 def test_a_server_error_delivers_a_renewed_key_but_no_login(key, user):
     assert is_logged_in(Request(key).finish(RENEWALS["cycle"], 500)) != is_control()
     assert not Request(None).finish(lambda request: (auth.login(request, user), request.session.cycle_key()), 500)
+    assert not Request(log_in(user)).finish(lambda it: (it.session.cycle_key(), it.session.delete()), 500)
 
 
 def test_a_write_after_a_concurrent_login_leaves_its_cookie(key, user):

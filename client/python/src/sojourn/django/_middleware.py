@@ -86,7 +86,8 @@ class SessionMiddleware(middleware.SessionMiddleware):
 def _set_renewed_cookie(request: HttpRequest, response: HttpResponse, session: SessionStore) -> None:
     """Django sets no cookie after a server error, although a renewal has already invalidated the old key."""
     key = session.session_key
-    if key is None or key != session._browser.continued_key or key == request.COOKIES.get(settings.SESSION_COOKIE_NAME):
+    is_renewed = key == session._browser.continued_key != request.COOKIES.get(settings.SESSION_COOKIE_NAME)
+    if key is None or not is_renewed or key in session._ended_keys:
         return
     patch_vary_headers(response, ("Cookie",))
     response.set_cookie(
