@@ -28,8 +28,10 @@ elif store.scheme:
     }[store.scheme]
     options["CACHES"] = {"default": {"BACKEND": f"django.core.cache.backends.{backend}", "LOCATION": location}}
 if "SOJOURN_URL" in os.environ:
+    # On a loaded machine, a timeout would make a session look unreachable.
+    options["SOJOURN"] = {"CAUSAL_WAIT": 30, "PREVIOUS_TIMEOUT": 30, "TIMEOUT": 30, "ATTEMPT_TIMEOUT": 30}
     if store.scheme:
-        options["SOJOURN"] = {"PREVIOUS_ENGINE": options["SESSION_ENGINE"], "SWITCH_AT": os.environ["SWITCH_AT"]}
+        options["SOJOURN"] |= {"PREVIOUS_ENGINE": options["SESSION_ENGINE"], "SWITCH_AT": os.environ["SWITCH_AT"]}
     options |= {"SESSION_ENGINE": "sojourn.django", "MIDDLEWARE": ["sojourn.django.SessionMiddleware"]}
 applications = ["django.contrib.sessions"]
 settings.configure(DEBUG=True, SECRET_KEY="example", ROOT_URLCONF=__name__, INSTALLED_APPS=applications, **options)
