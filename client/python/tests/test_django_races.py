@@ -1,6 +1,7 @@
 """Double clicks, and other requests that race with a key change. Django's database engine is the control."""
 
 import itertools
+import json
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from unittest import mock
@@ -12,10 +13,11 @@ from django.contrib import auth
 from django.contrib.sessions.backends import db
 from django.contrib.sessions.exceptions import SessionInterrupted
 from django.contrib.sessions.middleware import SessionMiddleware
+from django.db import transaction
 from django.http import HttpRequest, HttpResponse
 from django.test import override_settings
 from django_site import User, change_password
-from support import DEADLINE_S, PATIENT, US, eventually, partition
+from support import DEADLINE_S, PATIENT, US, eventually, log_out_at_provider, partition
 from switching import AFTER, BEFORE, USER, instance
 
 import sojourn
@@ -25,6 +27,10 @@ from sojourn.django import _keys, get_client
 RENEWALS = {
     "cycle": lambda request: request.session.cycle_key(),
     "password": lambda request: change_password(request, auth.update_session_auth_hash),
+}
+LOOKUP_FAILURES = {
+    "cached": (404, {"code": "not_found", "reason": "SESSION_NOT_FOUND"}),
+    "slow": (503, {"code": "unavailable", "reason": "NOT_YET", "metadata": {"unasked_regions": "us"}}),
 }
 
 
@@ -281,3 +287,172 @@ def test_a_hash_check_at_a_replica_that_lacks_the_renewal(key, proxy, remote):
     assert check.result().is_anonymous
     remote.get(renewed, consistency="all")
     assert is_logged_in(renewed)
+
+
+@phases("control", "native", "before")
+def test_deleting_the_old_key_after_a_double_click(key, request):
+    """The key is already invalid, so this is no logout. Ending a renewal goes beyond Django's own engine."""
+    expected = {"control": [True, True], "native": [False, True], "before": [False, False]}
+    late = loaded(key)
+    keys = double_click(key)
+    Request(None).session.delete(key)
+    assert [is_logged_in(each) for each in keys] == expected[request.node.callspec.params["key"]]
+    assert is_logged_in(late.finish(RENEWALS["cycle"])) == is_control()
+
+
+@phases("native")
+def test_deleting_the_old_key_at_any_step_of_a_double_click(key, proxy, user):
+    def scenario(position):
+        old = log_in(user)
+        clicks = [loaded(old), loaded(old)]
+        results = interleave(
+            proxy,
+            position,
+            lambda: [it.finish(RENEWALS["cycle"]) for it in clicks],
+            lambda: Request(None).session.delete(old),
+        )
+        # Only the middleware's save is left once the sibling has been issued.
+        if results and any(map(is_logged_in, results[0])):
+            survivors.append(position)
+        positions.append(position)
+        return results
+
+    positions, survivors = [], []
+    at_every_step(scenario)
+    assert survivors == [positions[-2]]
+
+
+def rolled_back(*views):
+    def run(request):
+        with transaction.atomic():
+            for view in views:
+                view(request)
+            transaction.set_rollback(True)
+
+    return run
+
+
+@pytest.mark.parametrize("status", [404, 500])
+@pytest.mark.parametrize("renewals", [1, 2])
+def test_a_database_rollback_after_a_renewal_keeps_the_login(key, status, renewals):
+    request = loaded(key)
+    is_in_database = db.SessionStore().exists(key)
+    cookie = request.finish(rolled_back(*[RENEWALS["cycle"]] * renewals), status) or key
+    assert is_logged_in(cookie)
+    assert db.SessionStore().exists(key) == is_control()
+    assert db.SessionStore().exists(cookie) == is_in_database
+
+
+@without_control
+def test_a_database_rollback_keeps_a_second_click(key):
+    first, second = loaded(key), loaded(key)
+    first.finish(RENEWALS["cycle"])
+    assert is_logged_in(second.finish(rolled_back(RENEWALS["cycle"]), 500))
+
+
+@phases("before")
+@pytest.mark.parametrize("logout", ["held", "global", "own", "later", "old code"])
+def test_a_database_rollback_undoes_no_logout(key, user, logout):
+    request, held = loaded(key), loaded(key)
+    with transaction.atomic():
+        request.session.cycle_key()
+        renewed = request.session.session_key
+        if logout == "own":
+            request.session.flush()
+        transaction.set_rollback(logout != "old code")
+    logouts = {
+        "held": held.session.flush,
+        "global": lambda: engine.end_all_sessions(user),
+        "old code": db.SessionStore(renewed).flush,
+    }
+    request.finish(lambda _: logout in logouts and logouts[logout](), 500)
+    if logout == "later":
+        held.session.flush()
+    assert not any(db.SessionStore().exists(each) or is_logged_in(each) for each in (key, renewed))
+
+
+@phases("after")
+@pytest.mark.parametrize("lookup", LOOKUP_FAILURES)
+def test_a_lookup_that_misses_an_adoption(key, proxy, lookup):
+    def fail_lookups(_method):
+        if not proxy.requests[-1].message["options"].get("consistency"):
+            status, error = LOOKUP_FAILURES[lookup]
+            proxy.faults.append((status, json.dumps({"message": "", **error}).encode()))
+
+    with configured(URL=US):
+        assert is_logged_in(key)
+    proxy.before = fail_lookups
+    assert is_logged_in(key)
+
+
+@phases("after")
+def test_an_adoption_in_an_unreachable_region_keeps_the_cookie(key):
+    with instance(BEFORE):
+        assert is_logged_in(key)
+    with partition(), configured(CAUSAL_WAIT=0.5):
+        with configured(URL=US):
+            assert is_logged_in(key)
+        assert Request(key).finish(auth.get_user) is None
+    assert is_logged_in(key)
+
+
+@phases("native", "before")
+@pytest.mark.parametrize("view", ["clear", "login", "keep", "password"])
+def test_a_request_whose_key_is_renewed_in_an_unreachable_region(key, user, view):
+    views = {
+        "clear": lambda it: it.session.clear(),
+        "login": lambda it: auth.login(it, user),
+        "keep": lambda it: (it.session.cycle_key(), engine.end_all_sessions(user, keep=it.session)),
+        "password": RENEWALS["password"],
+    }
+    held = loaded(key)
+    with configured(URL=US):
+        copy = loaded(key)
+    with partition(), configured(CAUSAL_WAIT=0.5):
+        with configured(URL=US):
+            renewed = copy.finish(RENEWALS["cycle"])
+        own = held.finish(views[view])
+    with suppress(sojourn.SessionGoneError):
+        get_client().get(renewed, consistency="all")
+    assert is_logged_in(own or renewed) == (view != "clear")
+    assert view == "login" or not is_logged_in(renewed)
+
+
+@phases("before")
+def test_a_renewal_during_a_partition_does_not_undo_an_old_instances_logout(key):
+    held = loaded(key)
+    db.SessionStore(key).flush()
+    with partition(), configured(CAUSAL_WAIT=0.5), pytest.raises(sojourn.NotYetError):
+        held.session.cycle_key()
+    assert not is_logged_in(key)
+
+
+@phases("before")
+@pytest.mark.parametrize("renews", [False, True])
+def test_an_old_instance_can_renew_a_kept_session(key, user, renews):
+    copy = db.SessionStore(key)
+    copy.keys()
+    request = loaded(key)
+    if renews:
+        request.session.cycle_key()
+    kept = db.SessionStore(request.finish(lambda it: engine.end_all_sessions(user, keep=it.session)) or key)
+    kept.cycle_key()
+    copy.cycle_key()
+    assert [is_logged_in(each.session_key) for each in (kept, copy)] == [True, False]
+    engine.end_all_sessions(user)
+    assert not is_logged_in(kept.session_key)
+
+
+@without_control
+@pytest.mark.parametrize("write", ["new claim", "renewed", "stale"])
+def test_a_write_of_other_claims_does_not_undo_an_oidc_logout(key, user, namespace, write):
+    with configured(NAMESPACE="shop"):
+        key = log_in(user)
+        stale = loaded(key)
+        Request(key).finish(lambda it: it.session.update({"oidc_sid": namespace}))
+        request = stale if write == "stale" else loaded(key)
+        if write == "renewed":
+            request.session.cycle_key()
+        log_out_at_provider(namespace)
+        request.finish(lambda it: it.session.update({"cart" if write == "stale" else "oidc_sid": "other"}))
+        assert not is_logged_in(request.session.session_key)

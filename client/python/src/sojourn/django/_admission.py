@@ -28,14 +28,17 @@ def issue_proof(user: str | None) -> str | None:
     return None if response is None else response["loginProof"]
 
 
+def claims(session: PreviousRecord) -> _fields.Fields:
+    return {name: session.fields[name] for name in _CLAIMS if name in session.fields}
+
+
 def check(session: PreviousRecord, serializer: type[Any]) -> str | None:
     """Raises `SessionGoneError` if the session has ended.
 
     Returns the proof for a renewal, which keeps the login's age, or `None` if the node is too old to check.
     """
-    claims = {name: session.fields[name] for name in _CLAIMS if name in session.fields}
     changes = encode.changes(None, increment=None, add_members=None, login=session.user, device="")
-    changes["setAttributes"] = _fields.encode(claims, serializer)
+    changes["setAttributes"] = _fields.encode(claims(session), serializer)
     message = {"sessionId": _keys.session_id(session.key), "changes": changes, "loginProof": session.proof}
     response = _send("CheckPreviousSession", message)
     if response is None:

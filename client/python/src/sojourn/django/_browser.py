@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass, field
 
+from ._previous import PreviousRecord
+
 DEVICE_BYTES_MAX = 128
 
 
@@ -27,3 +29,5 @@ class Browser:
     """The session cookie, if its session cannot be read now but may be alive."""
     was_ended_by_other_request: bool = False
     overlaps_key_change: bool = False
+    uncommitted_successors: dict[str, PreviousRecord] = field(default_factory=dict)
+    """This request's renewals whose database transaction is open or was rolled back, by their old keys."""

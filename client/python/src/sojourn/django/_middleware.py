@@ -54,6 +54,7 @@ class SessionMiddleware(middleware.SessionMiddleware):
         session = getattr(request, "session", None)
         if not isinstance(session, SessionStore):
             return super().process_response(request, response)
+        session._restore_rolled_back_renewals()
         if response.status_code < HTTPStatus.INTERNAL_SERVER_ERROR:
             # Django does not save a session that has neither fields nor a key.
             session._end_unreachable_if_cleared()

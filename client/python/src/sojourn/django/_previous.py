@@ -86,12 +86,12 @@ class PreviousEngine:
 
         return PreviousRecord(self._run(create), fields, proof)
 
-    def add(self, key: str, fields: Fields) -> bool:
+    def add(self, key: str, fields: Fields, proof: str | None = None) -> bool:
         """Returns false if the key exists."""
 
         def add() -> bool:
             try:
-                self._store(key, fields, None).save(must_create=True)
+                self._store(key, fields, proof).save(must_create=True)
             except CreateError:
                 return False
             return True
@@ -117,6 +117,13 @@ class PreviousEngine:
         except PreviousEngineError:
             return False
         return True
+
+    def on_commit(self, callback: Callable[[], object]) -> None:
+        """Runs the callback once no database rollback can undo this thread's writes."""
+        if database := self._database_in_transaction():
+            transaction.on_commit(callback, using=database)
+        else:
+            callback()
 
     def _database_keys(self) -> Iterator[str]:
         model = self.store_class.get_model_class()

@@ -118,6 +118,13 @@ class Records:
                 raise SessionGoneError("the node does not support the key's format") from error
             raise
 
+    def read_all_replicas(self, key: str) -> tuple[Record, Fields]:
+        """Raises `NotYetError` unless all of them respond."""
+        try:
+            return self._decode(key, _requests.get_from_all_replicas(_keys.session_id(key)))
+        except UnavailableError as error:
+            raise NotYetError(str(error), reason=error.reason, metadata=error.metadata) from error
+
     def create(self, fields: Fields, login: Login | None = None) -> Record:
         user = _fields.user(fields)
         proof = None

@@ -28,8 +28,8 @@ def add(previous: PreviousEngine, key: str, successor: str) -> bool:
     for note_key in _note_keys(key, settings.SECRET_KEY):
         if _write(previous, note_key, successor):
             return True
-        if _successor(previous, note_key) is None:
-            break
+        if (noted := _successor(previous, note_key)) in (None, successor):
+            return noted == successor
     return False
 
 

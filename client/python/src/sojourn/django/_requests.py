@@ -13,6 +13,7 @@ from ..errors import InvalidRequestError, NotYetError
 from ._settings import get_client, get_options
 
 _CONFIRMATION_SECONDS_MIN = 2.0
+_ALL_REPLICAS_SECONDS_MIN = 0.5
 
 
 def confirmation_timeout() -> float:
@@ -26,6 +27,12 @@ def scope() -> Scope:
 
 def get(session_id: str, token: str, timeout: float | None = None) -> Message:
     message = {"options": {"causalToken": encode.opaque(token)}}
+    return _send("Get", session_id, message, {"timeout": timeout}, Effect.READ)
+
+
+def get_from_all_replicas(session_id: str) -> Message:
+    message = {"options": {"consistency": "CONSISTENCY_ALL"}}
+    timeout = max(_ALL_REPLICAS_SECONDS_MIN, get_options().causal_wait)
     return _send("Get", session_id, message, {"timeout": timeout}, Effect.READ)
 
 

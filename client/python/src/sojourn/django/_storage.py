@@ -14,7 +14,7 @@ from . import _admission, _endings, _fields, _keys, _siblings, _successors
 from ._browser import Browser
 from ._fields import Fields
 from ._previous import PreviousEngineError, PreviousRecord
-from ._records import Record, Records
+from ._records import Record, Records, refresh_proof
 from ._settings import get_options
 from ._switch import Switch
 
@@ -29,6 +29,7 @@ def keeps_login(stored: Stored, fields: Fields) -> bool:
 class Storage:
     def __init__(self, store: SessionBase, browser: Browser) -> None:
         self._records = Records(store, browser)
+        self._uncommitted = browser.uncommitted_successors
 
     def find(self, key: str) -> tuple[Stored, Fields]:
         """Raises `SessionGoneError`, or `NotYetError` if the session cannot be read now but may be alive."""
@@ -59,7 +60,7 @@ class Storage:
         """Gives a login a new key. If it returns a `Record`, the caller must still save the fields."""
         if isinstance(stored, PreviousRecord):
             switch = self._switch(stored)
-            return _successors.renew(switch, switch.locate(stored), fields)
+            return _successors.renew(switch, switch.locate_for_renewal(stored), fields)
         if adopting := Switch.for_key(stored.key, self._records):
             return _successors.renew(adopting, stored, fields)
         return self._records.renew(stored, fields)
@@ -75,6 +76,22 @@ class Storage:
         except SojournError as error:
             _logger.warning("the second of two concurrent key renewals gets no session: %s", error)
         return None
+
+    def refresh_proof(self, stored: Stored) -> None:
+        if isinstance(stored, Record):
+            refresh_proof(stored)
+        elif (current := self._switch(stored).refresh_proof(stored.key)) and current.user == stored.user:
+            stored.proof = current.proof
+
+    def track_until_commit(self, old_key: str, successor: PreviousRecord) -> None:
+        self._uncommitted[old_key] = successor
+        self._switch(successor).previous.on_commit(lambda: self._uncommitted.pop(old_key, None))
+
+    def restore_rolled_back_renewals(self) -> None:
+        """Django has no rollback hook, so this also repeats the renewals of an open transaction, to no effect."""
+        for old_key, successor in list(self._uncommitted.items()):
+            _successors.restore(self._switch(successor), old_key, successor)
+            self.track_until_commit(old_key, successor)
 
     def replace(self, old: Stored, fields: Fields) -> Stored:
         """Moves the fields to a new session. Unlike with a renewal, concurrent writes to the old one stay behind."""
@@ -120,20 +137,16 @@ class Storage:
     def _locate_replaced(self, old: PreviousRecord) -> Stored:
         try:
             return self._switch(old).locate(old)
-        except SessionGoneError:
+        except (SessionGoneError, NotYetError):
             # An anonymous session may be replaced twice, as when a login form is submitted twice. A change of user
             # must still end the session's renewals.
-            return old
-        except NotYetError:
-            if old.user is not None:
-                raise
             return old
 
     def _replace_previous(self, old: PreviousRecord, fields: Fields) -> Stored:
         successor = self.create(fields)
         try:
             self._switch(old).retire(old, successor.user)
-        except SessionGoneError:
+        except (SessionGoneError, NotYetError):
             self.end(successor.key, successor, _endings.LOGOUT)
             raise
         return successor

@@ -189,16 +189,23 @@ class SessionStore(SessionBase):
         if self._stored is None:
             return
         try:
-            with contextlib.suppress(NotYetError):
-                self._storage.find(self._stored.key)
+            self._storage.find(self._stored.key)
+        except NotYetError:
+            if isinstance(self._stored, PreviousRecord):
+                # No reachable store could save the login.
+                self._browser.unreachable_key = self._stored.key
+                self._start_over()
         except SessionGoneError as error:
             if _endings.was_replaced(error):
                 self._has_lost_key = True
             else:
                 # The fields ended with the session.
-                self._session_cache = {}
-                self._session_key = None
-                self._stored = None
+                self._start_over()
+
+    def _start_over(self) -> None:
+        self._session_cache = {}
+        self._session_key = None
+        self._stored = None
 
     def _find_own(self) -> tuple[Stored, Fields] | None:
         key = self.session_key
@@ -226,6 +233,7 @@ class SessionStore(SessionBase):
         return None
 
     def _loaded_fields(self) -> Fields:
+        self._restore_rolled_back_renewals()
         fields = self._session
         if self.session_key is None:
             # Some sites reset `_session_key` to get a new session.
@@ -234,6 +242,10 @@ class SessionStore(SessionBase):
             # `clear` skips the load, but only fields that were read can be removed.
             self.load()
         return fields
+
+    def _restore_rolled_back_renewals(self) -> None:
+        if self._browser.uncommitted_successors:
+            self._storage.restore_rolled_back_renewals()
 
     def _remember(self, stored: Stored) -> None:
         self._stored = stored
@@ -272,6 +284,8 @@ class SessionStore(SessionBase):
     def _continue_login(self, old: Stored, renewed: Stored) -> None:
         if self._browser.continued_key == self.session_key:
             self._browser.continued_key = renewed.key
+        if isinstance(renewed, PreviousRecord):
+            self._storage.track_until_commit(old.key, renewed)
         self._remember(renewed)
         self._ended_keys.add(old.key)
 

@@ -5,6 +5,8 @@ Unlike a rotated key, a successor has its own record. It is issued only if no re
 
 from __future__ import annotations
 
+import contextlib
+
 from ..errors import SessionGoneError, SessionRotatedError, SojournError, UnavailableError
 from . import _admission, _endings, _keys, _renewal_notes
 from ._fields import Fields
@@ -24,7 +26,7 @@ def renew(switch: Switch, old: Record | PreviousRecord, fields: Fields) -> Recor
             # An old node ignores a `Revoke` of this key anyway, and would apply earlier logouts to an adoption.
             return _replace(switch, old.key, create(switch, old, fields, asks_all_replicas=False))
         try:
-            old = switch.locate(old, must_adopt=True)
+            old = switch.locate_for_renewal(old, must_adopt=True)
         except AdoptionError:
             return _replace(switch, old.key, create(switch, old, fields))
     assert isinstance(old, Record), "the session has been adopted"
@@ -56,6 +58,17 @@ def create(
         switch.previous.delete(successor.key)
         raise
     return successor
+
+
+def restore(switch: Switch, old_key: str, successor: PreviousRecord) -> None:
+    """Repeats a renewal's writes to the previous engine. A database rollback undoes them, but not the tombstone."""
+    switch.previous.delete(old_key)
+    if not _renewal_notes.add(switch.previous, old_key, successor.key):
+        switch.end(successor.key, None, _endings.LOGOUT)
+    elif switch.previous.add(successor.key, successor.fields, successor.proof):
+        # This deletes the session again if it has ended since the renewal.
+        with contextlib.suppress(SessionGoneError):
+            switch.find(successor.key)
 
 
 def _check_login(switch: Switch, key: str, own_successor: str) -> None:

@@ -51,8 +51,7 @@ class Switch:
                     return self._move(loaded)
                 loaded.renewal_proof = _admission.check(loaded, self.records.serializer)
                 return self._move(loaded) if must_adopt else (loaded, copy.deepcopy(loaded.fields))
-        # A parallel request may have just moved the session.
-        return self.records.read(key)
+        return self._read_moved(key)
 
     def may_have(self, key: str, user: str) -> bool:
         """Returns whether the previous engine has a session of this user under the key, or cannot rule that out."""
@@ -70,11 +69,32 @@ class Switch:
         loaded.renewal_proof = current.renewal_proof
         return loaded
 
+    def locate_for_renewal(self, loaded: PreviousRecord, *, must_adopt: bool = False) -> Record | PreviousRecord:
+        """Also continues a session that a renewal in an unreachable region has adopted. The two records merge later."""
+        try:
+            return self.locate(loaded, must_adopt=must_adopt)
+        except (AdoptionError, PreviousEngineError):
+            raise
+        except NotYetError:
+            # Without a note, a logout at an old instance may have deleted the session.
+            if not any(_renewal_notes.read(self.previous, loaded.key)):
+                raise
+        return self._rebase(loaded, self._adopt(loaded)[0])
+
+    def refresh_proof(self, key: str) -> PreviousRecord | None:
+        """Stores that the session has survived the logouts so far. An old instance's `cycle_key` copies that."""
+        current, fields = self.find(key)
+        if isinstance(current, Record) or current.renewal_proof is None:
+            return None
+        current.proof = current.renewal_proof
+        self.save(current, fields)
+        return current
+
     def save(self, loaded: PreviousRecord, fields: Fields) -> Record | PreviousRecord:
         """Saves in the previous engine. If it returns a `Record`, the caller must save the fields there."""
         # A newer proof would carry the login past the logouts since the load.
         saved = PreviousRecord(loaded.key, fields, loaded.proof)
-        if self.previous.is_in_use and self.previous.save(saved):
+        if self.previous.is_in_use and self._overwrite(saved):
             # These checks follow the write, because an adoption may have read the session just before it.
             with self._deleting_if_ended(loaded.key):
                 if adopted := self._read_adopted(loaded.key):
@@ -133,12 +153,28 @@ class Switch:
                 self._end_at_old_node(key, reason, is_deleted)
         return reason
 
+    def _overwrite(self, session: PreviousRecord) -> bool:
+        """Returns false if the session no longer exists in the previous engine."""
+        latest = self.previous.load(session.key)
+        if latest is None or _admission.claims(latest) == _admission.claims(session):
+            return self.previous.save(session)
+        # No later load can apply an OIDC logout of the replaced claims, whether it precedes or overlaps the write.
+        with self._deleting_if_ended(session.key):
+            _admission.check(latest, self.records.serializer)
+            is_saved = self.previous.save(session)
+            _admission.check(latest, self.records.serializer)
+        return is_saved
+
     def _retire_login(self, key: str, next_user: str | None) -> str:
         """A change of user logs the previous one out, even if a concurrent request has renewed the key."""
         try:
             self.find(key)
         except SessionGoneError as error:
             if next_user is not None or not _endings.was_replaced(error):
+                self.end(key, None, _endings.REPLACED)
+                raise
+        except NotYetError:
+            if next_user is not None:
                 self.end(key, None, _endings.REPLACED)
                 raise
         return self.end(key, None, _endings.REPLACED)
@@ -173,6 +209,17 @@ class Switch:
             if _endings.has_record(error):
                 raise
             return None
+
+    def _read_moved(self, key: str) -> tuple[Record, Fields]:
+        """Reads a session that both stores have missed, because a parallel request may have just moved it."""
+        try:
+            return self.records.read(key)
+        except (SessionNotFoundError, NotYetError) as error:
+            is_rate_limited = isinstance(error, NotYetError) and "unasked_regions" not in error.metadata
+            if is_rate_limited or _endings.has_record(error):
+                raise
+        # A node's lookup skips slow replicas, and its cached miss can predate the adoption.
+        return self.records.read_all_replicas(key)
 
     def _move(self, loaded: PreviousRecord) -> tuple[Record, Fields]:
         adopted = self._adopt(loaded)

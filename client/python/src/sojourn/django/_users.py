@@ -14,7 +14,7 @@ from ..errors import InvalidRequestError, NotYetError, SessionGoneError, Sojourn
 from ..models import ErasureReceipt, Receipt, SessionSummary, Wait
 from . import _keys, _requests
 from ._browser import Browser
-from ._records import Record, Records, refresh_proof
+from ._records import Records
 from ._settings import get_client, get_options
 from ._store import SessionStore
 from ._switch import Switch
@@ -45,15 +45,16 @@ def end_all_sessions(user: Model, *, keep: SessionBase | None = None, wait: Wait
     if isinstance(keep, SessionStore):
         # A failed renewal must not prevent the logout.
         with contextlib.suppress(SojournError, SessionInterrupted):
+            keep._restore_rolled_back_renewals()
             _renew_if_partitioned(keep)
     if keep is not None and keep.session_key:
         # Whoever renewed the key may hold a stolen copy of the cookie, so the renewed session is not kept instead.
         with contextlib.suppress(SessionGoneError, NotYetError):
             receipt = _end_others(principal, keep, keep.session_key, wait)
-            if isinstance(keep, SessionStore) and isinstance(keep._stored, Record):
-                # Otherwise this logout would end the siblings of later double clicks.
+            if isinstance(keep, SessionStore) and keep._stored is not None:
+                # Otherwise this logout would end the siblings of later double clicks, and an old instance's renewal.
                 with contextlib.suppress(SojournError):
-                    refresh_proof(keep._stored)
+                    keep._storage.refresh_proof(keep._stored)
             return receipt
     return get_client().end_all_sessions(principal, wait=wait)
 
