@@ -1,5 +1,6 @@
 import { AsyncLocalStorage } from "node:async_hooks";
-import { ConflictError, SessionRotatedError } from "./errors.js";
+import { ConflictError, SessionEndedError, SessionRotatedError } from "./errors.js";
+import { leaveCookie, pendingGuard, watchReplies } from "./fastify/cookie-guard.js";
 import {
   generationOf,
   LOGIN_GENERATION_FIELD,
@@ -8,13 +9,14 @@ import {
   toSnapshot,
 } from "./fastify/generation.js";
 import { Visit } from "./fastify/visit.js";
-import { ignoreEnded } from "./renewal.js";
+import { ignoreEnded, wasJustRenewed } from "./renewal.js";
 import { requestScope } from "./request-scope.js";
 import { type Callback, notify } from "./store/callbacks.js";
 import { openRepository, type StoreOptions } from "./store/options.js";
 import { ignoreUnresolved, isUnresolved, type Repository } from "./store/repository.js";
-import type { SessionData, Snapshot } from "./store/snapshot.js";
+import { peekUser, type SessionData, type Snapshot } from "./store/snapshot.js";
 import type { Stored } from "./store/stored.js";
+import { defaultFastifyUser } from "./store/user.js";
 import { rejectUnknownOptions } from "./validation.js";
 
 /** The plugin copies only enumerable fields from `get` to the session that it later saves. */
@@ -37,16 +39,22 @@ export class SojournStore {
    */
   readonly #unresolvedId = new AsyncLocalStorage<string>();
 
-  constructor({ client, user, absoluteTimeoutMs, ...rest }: SojournStoreOptions = {}) {
+  constructor({ client, user = defaultFastifyUser, absoluteTimeoutMs, ...rest }: SojournStoreOptions = {}) {
     rejectUnknownOptions(rest);
     const framework = { isFieldName: (name: string) => name !== "__proto__", generationField: METADATA_FIELD };
     this.#repository = openRepository({ client, user, absoluteTimeoutMs }, framework);
+    watchReplies();
   }
 
   get<Session>(id: string, callback: Callback<Session | null>): void {
-    notify(this.#repository.load(id, { touch: true }).catch(ignoreEnded), (error, stored) => {
+    notify(this.#repository.load(id, { touch: true }), (error, stored) => {
       if (isUnresolved(error)) return this.#unresolvedId.run(id, () => callback(null, null));
-      if (!stored) return callback(error, null);
+      if (wasJustRenewed(error)) {
+        // The browser is getting a renewed cookie, which only a login may replace.
+        const appliesTo = (session: object): boolean => peekUser(session, this.#repository.settings.user) === undefined;
+        return pendingGuard.run({ id, appliesTo }, () => callback(null, null));
+      }
+      if (!stored) return callback(error instanceof SessionEndedError ? null : error, null);
       const { [LOGIN_GENERATION_FIELD]: loginGeneration, ...data } = stored.snapshot.toData();
       if (loginGeneration !== undefined && loginGeneration !== generationOf(id, stored.snapshot))
         return callback(null, null);
@@ -62,7 +70,11 @@ export class SojournStore {
   }
 
   set(id: string, session: object, callback?: Callback): void {
-    notify(this.#set(id, session as SessionData).catch(ignoreEnded), callback);
+    const saving = this.#set(id, session as SessionData).catch((error: unknown) => {
+      ignoreEnded(error);
+      leaveCookie(id, session);
+    });
+    notify(saving, callback);
   }
 
   /** Fails with the `code` `ENOENT` if the session has ended or was regenerated, as the plugin requires. */
@@ -70,7 +82,9 @@ export class SojournStore {
     const saving = this.#compareAndSet(id, generation, session as SessionData)
       .catch(ignoreEnded)
       .then((isCurrent) => {
-        if (!isCurrent) throw staleGenerationError();
+        if (isCurrent) return;
+        leaveCookie(id, session);
+        throw staleGenerationError();
       });
     notify(saving, callback);
   }
@@ -121,7 +135,10 @@ export class SojournStore {
       if (!(error instanceof ConflictError)) throw error;
       loaded = await this.#repository.load(id);
     }
-    noteSaved(data, (await this.#save(loaded, current)) ?? loaded);
+    const saved = await this.#save(loaded, current);
+    noteSaved(data, saved ?? loaded);
+    // Nothing was written, so nothing has checked the ID that the plugin is about to resend.
+    if (saved === loaded) await this.#repository.load(id).catch(() => leaveCookie(id, data));
   }
 
   async #compareAndSet(id: string, generation: string, data: SessionData): Promise<boolean> {

@@ -107,6 +107,33 @@ for (const [version, plugin] of Object.entries({ "11.1.1": earlier, "11.1.3": pa
     assert.equal(counts.join(" "), "2,2,2 2,2,2 2,2,2");
   });
 
+  test(`${version}: a request that overlaps a regenerate leaves the new cookie`, async (t) => {
+    const url = await start(t, plugin, eu);
+    const browser = await browserWith(url, { cart: 1 });
+    for (const fields of [{}, {}, { late: 1 }]) {
+      const finish = await browser.begin(url);
+      await browser.visit(url, logIn("ada"));
+      await finish(fields);
+      assert.deepEqual(await read(browser, url), { user: "ada", cart: 1 });
+    }
+    await browser.read(url);
+    const late = browser.clone();
+    await browser.visit(url, logIn("ada"));
+    assert.deepEqual((await late.send(url, () => {})).headers.getSetCookie(), []);
+    await late.visit(url, logIn("bob"));
+    assert.equal(await userOf(late, url), "bob");
+  });
+
+  test(`${version}: logouts find the user where @fastify/passport stores it`, async (t) => {
+    const url = await start(t, plugin, eu);
+    const user = uniqueName();
+    for (const passport of [user, { id: user }, { user }]) {
+      const browser = await browserWith(url, { passport });
+      await eu.endAllSessions(user);
+      assert.deepEqual(await read(browser, url), {});
+    }
+  });
+
   test(`${version}: at the session limit, a double click leaves the first cookie`, async (t) => {
     await allowOneSession(t);
     const url = await start(t, plugin, shop.eu);

@@ -38,6 +38,12 @@ export function requestOf(session: PluginSession): { session: PluginSession } {
   return session[keyOf(session, "request")] as { session: PluginSession };
 }
 
+/** Whether a cookie's value names this session. Since 11.2, the ID can be part of an encoded array. */
+export function isCookieOf(id: string, value: string): boolean {
+  const encoded = /@fastify\/session:v1\.([\w-]+)/.exec(value)?.[1];
+  return (encoded ? Buffer.from(encoded, "base64url").toString() : value).includes(id);
+}
+
 /** Calls the plugin's method, even if the session overrides it. */
 export function callPlugin(session: PluginSession, method: string, ...args: unknown[]): unknown {
   return Object.getPrototypeOf(session)[method].apply(session, args);

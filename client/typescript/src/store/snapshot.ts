@@ -1,7 +1,7 @@
 import { json } from "../encode.js";
 import { UsageError } from "../errors.js";
 import type { Attributes } from "../options.js";
-import { DEFAULT_USER_FIELDS, defaultUser, toPrincipal, type UserSelector } from "./user.js";
+import { fieldsReadBy, toPrincipal, type UserSelector } from "./user.js";
 
 export const RESERVED_PREFIX = "sojourn:";
 export const COOKIE_ATTRIBUTE = `${RESERVED_PREFIX}cookie`;
@@ -52,7 +52,7 @@ export class Snapshot {
 
   principal(user: UserSelector): string | undefined {
     // The default function reads few fields, so the others need not be parsed.
-    return toPrincipal(user(this.#parseFields(user === defaultUser ? DEFAULT_USER_FIELDS : undefined)));
+    return toPrincipal(user(this.#parseFields(fieldsReadBy(user))));
   }
 
   /** Whether this removes or replaces the user of `earlier`. */

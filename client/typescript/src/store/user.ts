@@ -6,7 +6,7 @@ export type UserSelector = (fields: Record<string, unknown>) => unknown;
 /** Where a profile has its ID. The first five are those that nodes read on the Redis port, in the same order. */
 const ID_KEYS = ["id", "_id", "sub", "nameID", "email", "userId", "user_id", "uid", "username"];
 
-export const DEFAULT_USER_FIELDS = ["passport", "user", "userId"];
+const DEFAULT_USER_FIELDS = ["passport", "user", "userId"];
 
 export const defaultUser: UserSelector = (fields) => {
   const passport = fields.passport as { user?: unknown } | null | undefined;
@@ -16,6 +16,15 @@ export const defaultUser: UserSelector = (fields) => {
   const key = ID_KEYS.find((name) => !isNobody(profile[name]));
   return key === undefined ? user : profile[key];
 };
+
+/** @fastify/passport stores the user in `passport` itself. */
+export const defaultFastifyUser: UserSelector = (fields) =>
+  defaultUser(fields) ?? ("user" in Object(fields.passport) ? undefined : defaultUser({ user: fields.passport }));
+
+/** Returns the only fields that the selector reads, if they are known. */
+export function fieldsReadBy(user: UserSelector): string[] | undefined {
+  return user === defaultUser || user === defaultFastifyUser ? DEFAULT_USER_FIELDS : undefined;
+}
 
 export function checkUserSelector(user: unknown): void {
   if (typeof user !== "function") throw new UsageError("user must be a function that returns the user's ID");
