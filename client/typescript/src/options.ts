@@ -106,7 +106,7 @@ export interface BatchGetOptions extends RequestOptions {
 export interface GetOptions extends BatchGetOptions, CausalOptions {
   /** Also extend the idle timeout. A plain read does not. */
   touch?: boolean;
-  /** Whether to retry while the node cannot find out if the session exists (`NotYetError`). Default: true. */
+  /** Whether to retry while the node cannot find out if the session exists, for lack of replicas. Default: true. */
   retryLookup?: boolean;
   /** Called if `allowStale` drops the causal token. Discard the token then, or the next read waits for it again. */
   onStale?: () => void;

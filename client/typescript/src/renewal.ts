@@ -2,19 +2,23 @@
 // ID also ends the new one, and the user's session limit counts it once. Each rotation has a random idempotency key,
 // so nobody who has the old ID can repeat it to get the new one.
 import type { Sojourn } from "./client.js";
-import { SessionEndedError, SessionRotatedError } from "./errors.js";
+import { SessionEndedError, SessionRotatedError, type SojournError } from "./errors.js";
 import type { Changes, RevokeOptions } from "./options.js";
 import { mapValues } from "./records.js";
 import type { Session } from "./results.js";
 
 /** How long after a renewal a request with the old ID is assumed to have been concurrent with it. */
 const OVERLAP_MS = 5_000;
-/** A session in a previous store cannot be rotated, so a renewal revokes its ID with this reason. */
+/** A renewal whose new ID is in a previous store revokes the old one with this reason. */
 export const RENEWED_REASON = "renewed";
 
 /** Nodes that report no user generation merge conflicting logins, so every login there needs its own session. */
 export function supportsRenewal(session: Session): boolean {
   return session.userGeneration !== undefined;
+}
+
+export function wasRenewed(error: SojournError | undefined): boolean {
+  return error instanceof SessionRotatedError || error?.metadata.revoke_reason === RENEWED_REASON;
 }
 
 export function wasJustRenewed(error: unknown): boolean {

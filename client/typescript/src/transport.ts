@@ -67,6 +67,8 @@ export class Transport {
             return outcome.response;
           }
           const { error } = outcome;
+          const triesOnce = request.retryLookup === false && !causalToken;
+          if (triesOnce && request.waitsForReplicas && error.reason === "READ_CONSISTENCY_NOT_REACHED") throw error;
           // NOT_YET concerns one session, and says nothing about the node's health.
           const isNodeFailure = error instanceof UnavailableError && !(error instanceof NotYetError);
           if (!isNodeFailure) this.#selector.markHealthy(endpoint);
@@ -75,7 +77,7 @@ export class Transport {
             request.onStale?.();
             continue;
           }
-          if (request.retryLookup === false && !causalToken && error instanceof NotYetError) throw error;
+          if (triesOnce && error instanceof NotYetError) throw error;
           if (isNodeFailure && !outcome.wasConnectionStale) this.#selector.markFailed(endpoint);
           failures.addOrThrow(outcome);
           retryAfterMs = Math.max(retryAfterMs, error.retryAfterMs);

@@ -2,12 +2,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import session from "express-session";
-import { InvalidRequestError, NotYetError, UsageError } from "sojourn-client";
+import { InvalidRequestError, NotYetError, SessionNotFoundError, UsageError } from "sojourn-client";
 import * as express from "sojourn-client/express";
+import { LOGOUTS } from "./logouts.mjs";
 import { plainSession } from "./redis.mjs";
-import { startRollout } from "./rollout.mjs";
+import { aroundInvalidation, startRollout } from "./rollout.mjs";
 import { browserWith, call, startApp } from "./site.mjs";
-import { deferred, fails, partitioned, us } from "./support.mjs";
+import { deferred, fails, partitioned, uniqueName, us } from "./support.mjs";
 
 const ADA = { user: "ada" };
 const destroy = (request) => call(request, "destroy");
@@ -199,7 +200,7 @@ test("removing the user in the middle of a renewal ends the new ID", async (t) =
   const { store, client, before } = await startRollout(t);
   for (const [target, method] of [
     [store, "set"],
-    [client, "revoke"],
+    [client, "rotate"],
   ]) {
     const browser = await browserWith(before, ADA);
     target[method] = async (...args) => {
@@ -216,11 +217,10 @@ test("a partition that begins during a renewal does not hide a Revoke", async (t
   const { client, namespace, before } = await startRollout(t);
   const browser = await browserWith(before, ADA);
   const [reached, resumed] = [deferred(), deferred()];
-  client.revoke = (...args) => {
-    delete client.revoke;
+  aroundInvalidation(client, (invalidate) => {
     reached.resolve();
-    return resumed.promise.then(() => client.revoke(...args));
-  };
+    return resumed.promise.then(invalidate);
+  });
   const renewing = browser.visit(before, logIn("ada"));
   await reached.promise;
   await partitioned(() =>
@@ -230,4 +230,97 @@ test("a partition that begins during a renewal does not hide a Revoke", async (t
       .then(() => renewing),
   );
   assert.deepEqual(await browser.read(before), {});
+});
+
+test("a partition that heals during a renewal does not hide a later Revoke", async (t) => {
+  const { client, namespace, old, before } = await startRollout(t);
+  const browser = await browserWith(before, ADA);
+  let revoked;
+  aroundInvalidation(client, (invalidate) =>
+    partitioned(async () => {
+      const outcome = invalidate();
+      await Promise.allSettled([outcome]);
+      revoked = await us.revoke(browser.sessionId, { namespace, reason: "stolen" });
+      return outcome;
+    }),
+  );
+  await browser.visit(before, logIn("ada"));
+  assert.deepEqual([revoked.reason, await browser.read(old), await browser.read(before)], ["stolen", {}, {}]);
+});
+
+test("a partition that begins during a renewal keeps the login", async (t) => {
+  const { client, before } = await startRollout(t);
+  const browser = await browserWith(before, ADA);
+  const [reached, resumed] = [deferred(), deferred()];
+  aroundInvalidation(client, (invalidate) => {
+    reached.resolve();
+    return resumed.promise.then(invalidate);
+  });
+  const renewing = browser.visit(before, logIn("ada"));
+  await reached.promise;
+  await partitioned(() => {
+    resumed.resolve();
+    return renewing;
+  });
+  assert.deepEqual(await browser.read(before), ADA);
+});
+
+test("a second click or a logout at each write of a renewal", async (t) => {
+  const { client, old, before } = await startRollout(t);
+  const removeUser = ({ session }) => void delete session.user;
+  const steps = ["create", "rotate", "revoke", "end"];
+  for (const [handler, user] of [[logIn("ada"), "ada"], [destroy], [removeUser]]) {
+    for (const loadsAt of ["create", "rotate"]) {
+      for (const runsAt of steps.slice(steps.indexOf(loadsAt))) {
+        const browser = await browserWith(before, ADA);
+        const copy = browser.clone();
+        let resume;
+        for (const method of new Set([loadsAt, runsAt].filter((step) => step !== "end"))) {
+          client[method] = async (...args) => {
+            delete client[method];
+            resume ??= await copy.pause(before);
+            if (method === runsAt) await resume(handler);
+            return client[method](...args);
+          };
+        }
+        await browser.visit(before, logIn("ada"));
+        await resume(handler);
+        for (const url of [old, before]) {
+          const users = (await readAll([browser, copy], url)).map((fields) => fields.user);
+          assert.deepEqual(users, [user, user], `${loadsAt}, ${runsAt}: ${handler}`);
+        }
+      }
+    }
+  }
+});
+
+test("a lookup that misses an adoption logs nobody out", async (t) => {
+  const { client, old, before, after } = await startRollout(t);
+  const browser = await browserWith(old, ADA);
+  await browser.read(after);
+  const get = client.get.bind(client);
+  const cached = new SessionNotFoundError({ code: "not_found", reason: "SESSION_NOT_FOUND", message: "" });
+  let hasFetched = false;
+  client.get = async (id, options) => {
+    if (!hasFetched && options.consistency !== "all") throw cached;
+    const found = await get(id, options);
+    hasFetched = true;
+    return found;
+  };
+  const id = browser.sessionId;
+  await partitioned(() => browser.write(before, { csrf: 1 }));
+  assert.deepEqual([browser.sessionId, await browser.read(before)], [id, ADA]);
+});
+
+test("a write of other claims does not undo an OIDC logout", async (t) => {
+  const { old, before } = await startRollout(t, { namespace: "shop" });
+  const [, logOut] = LOGOUTS.find(([name]) => name.includes("OIDC"));
+  for (const renews of [false, true]) {
+    const user = uniqueName();
+    const browser = await browserWith(before, { user, oidc_sid: user });
+    const resume = await browser.pause(before, (request) => renews && regenerate(request));
+    await logOut(user);
+    await resume(({ session }) => void Object.assign(session, { user, oidc_sid: "other" }));
+    assert.deepEqual([await browser.read(old), await browser.read(before)], [{}, {}]);
+  }
 });

@@ -2,9 +2,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { urls } from "./cluster.mjs";
-import { startRollout } from "./rollout.mjs";
-import { browserWith, call, startSite } from "./site.mjs";
-import { eu, partitioned, replicasAgree, us } from "./support.mjs";
+import { aroundInvalidation, startRollout } from "./rollout.mjs";
+import { Browser, browserWith, call, callStore, startSite } from "./site.mjs";
+import { deferred, eu, partitioned, replicasAgree, us } from "./support.mjs";
 
 const ADA = { user: "ada" };
 const logIn = (request) => call(request, "regenerate").then(() => void Object.assign(request.session, ADA));
@@ -53,17 +53,18 @@ test("a Revoke in another region ends a concurrent renewal before the switch, or
     .flat()) {
     const browser = await browserWith(before, ADA);
     const responses = {};
-    client.revoke = async (id, options) => {
-      delete client.revoke;
+    const id = browser.sessionId;
+    aroundInvalidation(client, async (invalidate) => {
       // After a recent lookup, neither node asks the other again before it writes.
       await Promise.allSettled([client.get(id), us.get(id, { namespace })]);
-      const send = { eu: () => client.revoke(id, options), us: () => us.revoke(id, { namespace }).catch((it) => it) };
+      const send = { eu: invalidate, us: () => us.revoke(id, { namespace }).catch((it) => it) };
       for (const region of order) responses[region] = send[region]();
       return responses.eu;
-    };
+    });
     await browser.visit(before, logIn);
     const { reason } = await responses.us;
-    if (reason !== "renewed" && (await browser.read(before)).user) escaped.push(`${order[0]} first: ${reason}`);
+    const isReported = ["renewed", "SESSION_ROTATED"].includes(reason);
+    if (!isReported && (await browser.read(before)).user) escaped.push(`${order[0]} first: ${reason}`);
   }
   assert.deepEqual(escaped, []);
 });
@@ -86,5 +87,46 @@ test("a Revoke in another region ends both logins of a double click, or reports 
     const expected = (await revoking).reason === "SESSION_ROTATED" ? ADA : {};
     await replicasAgree();
     assert.deepEqual(await readAll(browsers, site.eu), [expected, expected], method);
+  }
+});
+
+test("destroying the old ID without a load prevents later siblings, but spares an earlier one", async (t) => {
+  const site = await startSite(t);
+  const browser = await browserWith(site.eu, ADA);
+  const browsers = [browser, browser.clone(), browser.clone()];
+  const oldId = browser.sessionId;
+  const [first, second, third] = await Promise.all(browsers.map((each) => each.pause(site.eu)));
+  await first(logIn);
+  await second(logIn);
+  await new Browser().visit(site.eu, (request) => callStore(request, "destroy", oldId));
+  await third(logIn);
+  assert.deepEqual(await readAll(browsers, site.eu), [{}, ADA, {}]);
+});
+
+test("simultaneous renewals before the switch all work, and a logout under the old ID ends them", async (t) => {
+  const here = await startRollout(t);
+  const there = await startRollout(t, { namespace: here.namespace, url: urls.us });
+  for (const url of [here.before, there.before]) {
+    const browser = await browserWith(here.before, ADA);
+    const browsers = [browser, browser.clone()];
+    const ending = await browser.clone().pause(url);
+    const clicks = [await browsers[0].pause(here.before), await browsers[1].pause(url)];
+    // Both requests write their renewal notes at the same time.
+    const secondWrite = deferred();
+    let writes = 0;
+    for (const { store } of [here, there]) {
+      store.set = async (id, ...rest) => {
+        if (id.startsWith("sojourn-renewal-")) {
+          writes += 1;
+          if (writes === 2) secondWrite.resolve();
+          await secondWrite.promise;
+        }
+        return Object.getPrototypeOf(store).set.call(store, id, ...rest);
+      };
+    }
+    await Promise.all(clicks.map((resume) => resume(logIn)));
+    assert.deepEqual(await readAll(browsers, url), [ADA, ADA]);
+    await ending((request) => call(request, "destroy"));
+    assert.deepEqual(await readAll(browsers, url), [{}, {}]);
   }
 });

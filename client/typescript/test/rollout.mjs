@@ -20,3 +20,14 @@ export async function startRollout(t, { timeoutMs = 30_000, namespace = uniqueNa
   const after = await start(0, connect(url, { namespace }));
   return { store, client, namespace, old, before: await start(HOUR_MS, client), after };
 }
+
+/** Lets `around` send the client's next request that invalidates an ID. */
+export function aroundInvalidation(client, around) {
+  for (const method of ["rotate", "revoke"]) {
+    client[method] = (...args) => {
+      delete client.rotate;
+      delete client.revoke;
+      return around(() => client[method](...args));
+    };
+  }
+}

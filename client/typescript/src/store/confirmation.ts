@@ -3,6 +3,7 @@
 import type { Sojourn } from "../client.js";
 import { isMalformedId } from "../error-mapping.js";
 import {
+  NotYetError,
   OutcomeUnknownError,
   PartialWriteError,
   SessionEndedError,
@@ -31,9 +32,20 @@ export async function confirmRotation(client: Sojourn, id: string): Promise<bool
   return (await readRejection(client, id)) instanceof SessionRotatedError;
 }
 
-async function readRejection(client: Sojourn, id: string): Promise<SojournError | undefined> {
+/** Makes the node fetch a session from all replicas. Returns a causal token, or fails like a load. */
+export async function fetchFromAllReplicas(client: Sojourn, id: string): Promise<string | undefined> {
   try {
-    await client.get(id, { ...ALL_REPLICAS, retryLookup: false });
+    return (await client.get(id, { ...ALL_REPLICAS, retryLookup: false })).causalToken;
+  } catch (error) {
+    if (isMalformedId(error)) return undefined;
+    if (!(error instanceof UnavailableError)) throw error;
+    throw new NotYetError({ code: "unavailable", reason: "NOT_YET", message: error.message, cause: error });
+  }
+}
+
+export async function readRejection(client: Sojourn, id: string): Promise<SojournError | undefined> {
+  try {
+    await client.get(id, ALL_REPLICAS);
   } catch (error) {
     if (error instanceof UnavailableError || error instanceof SessionEndedError) return error;
     if (!isMalformedId(error)) throw error;

@@ -80,7 +80,7 @@ export class Repository {
   }
 
   /** Invalidates the ID of a logged-in session. Returns `undefined` if the nodes cannot renew sessions. */
-  async renew(planned: Renewal, _generateId: () => string): Promise<Renewal | undefined> {
+  async renew(planned: Renewal, _generateId?: () => string): Promise<Renewal | undefined> {
     const { client } = this.settings;
     const { previous, principal, userAgent } = planned;
     if (!supportsRenewal(previous.session as Session)) return undefined;

@@ -2,15 +2,17 @@ import { createHash } from "node:crypto";
 import {
   InvalidRequestError,
   LimitExceededError,
+  NotYetError,
   SessionEndedError,
   SessionNotFoundError,
   SojournError,
+  UnavailableError,
   UsageError,
 } from "../errors.js";
 import { beforeKeeping } from "../keep-hooks.js";
-import { ignoreEnded, RENEWED_REASON, wasJustRenewed } from "../renewal.js";
+import { ignoreEnded, RENEWED_REASON, wasJustRenewed, wasRenewed } from "../renewal.js";
 import { checkAdmission, hasSameIdentity, identityOf, ignoreUnknown, isUnknownId, isUnsupported } from "./admission.js";
-import { canReachAllReplicas, confirmFirstReason } from "./confirmation.js";
+import { canReachAllReplicas, confirmFirstReason, fetchFromAllReplicas, readRejection } from "./confirmation.js";
 import { type PreviousStore, PreviousStoreError } from "./previous-store.js";
 import { noteNewId, readNewIds } from "./renewal-notes.js";
 import { type Adoption, isUnresolved, type LoadOptions, Repository } from "./repository.js";
@@ -19,6 +21,11 @@ import type { Renewal, Stored, StoreSettings } from "./stored.js";
 
 /** For best-effort requests to the previous store, which has already emitted a warning. */
 const ignore = (): undefined => undefined;
+const ignoreGone = (error: unknown): undefined => (isUnresolved(error) ? undefined : ignoreEnded(error));
+
+function isUnadoptable(error: unknown): boolean {
+  return [UsageError, InvalidRequestError, LimitExceededError].some((kind) => error instanceof kind);
+}
 
 interface Revocation {
   hasTombstone: boolean;
@@ -57,8 +64,7 @@ export class SwitchingRepository extends Repository {
 
   override async load(id: string, options: LoadOptions = {}): Promise<Stored> {
     const found = await this.#deleteIfEnded(id, this.#find(id, options));
-    // A parallel request may have just moved the session.
-    return found ?? super.load(id, { touch: options.touch });
+    return found ?? this.#loadMoved(id, options.touch);
   }
 
   override async create(id: string, snapshot: Snapshot, userAgent?: string, adoption?: Adoption): Promise<Stored> {
@@ -89,8 +95,12 @@ export class SwitchingRepository extends Repository {
     // The user has left the session, and this stale write would bring them back.
     if (loadedUser && loadedUser !== latestUser) return undefined;
     if (wantedUser && latestUser && wantedUser !== latestUser) return this.#displaceUser(loaded, current, userAgent);
+    // No later load can apply an OIDC logout of replaced claims, whether it precedes or overlaps the write.
+    const replacesClaims = latestUser && !hasSameIdentity(latest.snapshot, current, this.settings.user);
+    if (replacesClaims) await this.#deleteIfEnded(id, this.#check(latest));
     // This writes there and then reads here, and an adoption does the reverse, so one of them sees the other.
     const saved = await this.#savePrevious({ id, snapshot: current, loginProof: newProof ?? loaded.loginProof });
+    if (replacesClaims) await this.#deleteIfEnded(id, this.#check(latest));
     const adopted = await this.#deleteIfEnded(id, super.load(id).catch(ignoreUnknown));
     if (!adopted) return saved;
     // Instances with the old code must not serve a login that may lose in Sojourn.
@@ -104,7 +114,11 @@ export class SwitchingRepository extends Repository {
 
   override async renew(planned: Renewal, generateId: () => string): Promise<Renewal | undefined> {
     const { previous, principal, userAgent } = planned;
-    if (previous.session) return super.renew(planned, generateId);
+    if (previous.session) {
+      // The other request of a double click may have adopted the session only to retire its ID.
+      const joined = this.#hasSwitched ? undefined : await this.#joinRenewal(planned, generateId);
+      return joined ?? super.renew(planned);
+    }
     let latest: Stored;
     try {
       latest = await this.load(previous.id, { userAgent });
@@ -114,8 +128,8 @@ export class SwitchingRepository extends Repository {
         await this.#previous.destroy(previous.id).catch(ignore);
       }
     } catch (error) {
-      // The other request's tombstone may still be replicating.
-      if (wasJustRenewed(error) || isUnknownId(error)) return this.#joinRenewal(planned, generateId());
+      // An ID that cannot be adopted leaves no tombstone.
+      if (wasJustRenewed(error) || isUnknownId(error)) return (await this.#joinRenewal(planned, generateId)) ?? planned;
       // A login must work while the previous store is down.
       if (error instanceof PreviousStoreError) return this.#renewPrevious(planned, generateId(), previous);
       if (!isUnresolved(error)) ignoreEnded(error);
@@ -127,7 +141,7 @@ export class SwitchingRepository extends Repository {
       return planned;
     }
     if (!latest.session) return this.#renewPrevious(planned, generateId(), latest);
-    return super.renew({ ...planned, previous: { ...previous, session: latest.session } }, generateId);
+    return this.renew({ ...planned, previous: { ...previous, session: latest.session } }, generateId);
   }
 
   override async end(id: string, loaded: Stored | undefined, reason: string): Promise<string | undefined> {
@@ -135,6 +149,8 @@ export class SwitchingRepository extends Repository {
     const attempt = deletion.catch(ignore);
     if (loaded?.session) {
       const causalToken = await super.end(id, loaded, reason);
+      // A renewal may have adopted the session only briefly.
+      await this.#endRenewals(id, reason);
       if (!this.#hasSwitched) await attempt;
       return causalToken;
     }
@@ -192,10 +208,19 @@ export class SwitchingRepository extends Repository {
     const found = await this.#loadPrevious(id);
     if (!found) return undefined;
     if (this.#hasSwitched) return this.#adopt(found, options.userAgent);
-    found.renewalProof = await checkAdmission(this.settings, found).catch((error: unknown) =>
-      this.#warnIfUncheckable(error),
-    );
+    found.renewalProof = await this.#check(found);
     return found;
+  }
+
+  /** Loads a session that both stores have missed, because a parallel request may have just moved it. */
+  async #loadMoved(id: string, touch: boolean | undefined): Promise<Stored> {
+    try {
+      return await super.load(id, { touch });
+    } catch (error) {
+      if (!(isUnknownId(error) || (error instanceof NotYetError && error.metadata.unasked_regions))) throw error;
+    }
+    // A node's lookup skips slow replicas, and its cached miss can predate the adoption.
+    return super.load(id, { touch, causalToken: await fetchFromAllReplicas(this.settings.client, id) });
   }
 
   /** Instances with the old code would serve the copy of an ended session, now or after a rollback. */
@@ -210,6 +235,10 @@ export class SwitchingRepository extends Repository {
 
   #userOf(snapshot: Snapshot): string {
     return identityOf(snapshot, this.settings.user).login?.principal ?? "";
+  }
+
+  #check(stored: Stored): Promise<string | undefined> {
+    return checkAdmission(this.settings, stored).catch((error: unknown) => this.#warnIfUncheckable(error));
   }
 
   #issueProof(principal: string): Promise<string | undefined> {
@@ -230,16 +259,17 @@ export class SwitchingRepository extends Repository {
     const { previous, userAgent } = planned;
     const renewed = { id, snapshot: previous.snapshot, loginProof: checked.renewalProof ?? checked.loginProof };
     // As after a rotation, the new ID has the old fields until the first save, so that a global logout can keep it.
-    await this.#previous
+    const notedId = await this.#previous
       .set(renewed)
       .then(() => noteNewId(this.#previous, previous.id, id))
-      .catch(ignore);
+      .then(() => id, ignore);
     // This writes the note and then reads Sojourn, and a logout does the reverse, so one of them sees the other.
-    const adopted = await super.load(previous.id).catch(ignoreUnknown).catch(ignoreEnded);
-    // An adopted session has an owner only after a change of user.
-    const firstReason = await this.#revokeEverywhere(previous.id, adopted?.owner ? "replaced" : RENEWED_REASON);
+    const outcome = await this.#retireOldId(planned, notedId, checked);
     await this.#previous.destroy(previous.id).catch(ignore);
-    if (firstReason !== RENEWED_REASON) return { ...planned, renewed };
+    if (outcome !== true) {
+      await this.#previous.destroy(id).catch(ignore);
+      return outcome || { ...planned, renewed };
+    }
     const save = (_: string, snapshot: Snapshot): Promise<Stored | undefined> =>
       this.save(renewed, snapshot, userAgent).catch((error: unknown) => {
         if (!(error instanceof PreviousStoreError || isUnknownId(error))) throw error;
@@ -248,12 +278,65 @@ export class SwitchingRepository extends Repository {
     return { ...planned, renewed, save };
   }
 
+  /**
+   * Returns whether the login may continue under its new ID, or a renewal within Sojourn if only that is safe.
+   *
+   * Revoking the old ID immediately could hide a concurrent `Revoke`, because only the earlier tombstone remains.
+   * A rotation loses to every tombstone, and once all replicas have it, they reject the old ID.
+   */
+  async #retireOldId(planned: Renewal, notedId: string | undefined, checked: Stored): Promise<Renewal | boolean> {
+    const { client } = this.settings;
+    const { id } = checked;
+    // An old node ignores a `Revoke` of this ID anyway, and would apply earlier logouts to an adoption.
+    if (!checked.renewalProof) return this.#retireWithoutRotation(id);
+    let adopted: Stored | undefined;
+    try {
+      adopted = await this.#createAdopted(checked, planned.userAgent);
+    } catch (error) {
+      if (isUnadoptable(error)) return this.#retireWithoutRotation(id);
+      ignoreEnded(error);
+      if (!wasJustRenewed(error) || !(await this.#findRenewal(planned, notedId))) return false;
+    }
+    if (adopted && (await this.#endIfUserChanged(planned, adopted))) return false;
+    const rotation = adopted && (await super.renew({ ...planned, previous: adopted }));
+    // No logout could find the new ID.
+    if (!notedId) return rotation ?? false;
+    const rotated = rotation?.renewed;
+    const rejection = await readRejection(client, id);
+    if (rotated && rejection instanceof UnavailableError) return rotation;
+    if (!wasRenewed(rejection)) return false;
+    // The other request of a double click completes its own rotation.
+    if (!rotated) return true;
+    const merged = await super.load(rotated.id).catch(ignoreEnded);
+    if (merged && (await this.#endIfUserChanged(planned, merged))) return false;
+    return (await client.revoke(rotated.id, { reason: RENEWED_REASON }).catch(ignoreEnded))?.reason === RENEWED_REASON;
+  }
+
+  async #retireWithoutRotation(id: string): Promise<boolean> {
+    const adopted = await super.load(id).catch(ignoreUnknown).catch(ignoreEnded);
+    return (await this.#revokeEverywhere(id, adopted?.owner ? "replaced" : RENEWED_REASON)) === RENEWED_REASON;
+  }
+
+  async #endIfUserChanged({ previous, principal }: Renewal, adopted: Stored): Promise<boolean> {
+    // An adopted session has an owner only after a change of user.
+    if (!adopted.owner && this.#userOf(adopted.snapshot) === principal) return false;
+    await this.end(previous.id, adopted, "replaced");
+    return true;
+  }
+
   /** Gives the second request of a double click its own ID, unless the first one's login has ended. */
-  async #joinRenewal(planned: Renewal, id: string): Promise<Renewal> {
-    const [firstId] = await readNewIds(this.#previous, planned.previous.id).catch(() => []);
-    const first = firstId === undefined ? undefined : await this.load(firstId).catch(ignoreEnded);
-    if (!first || this.#userOf(first.snapshot) !== planned.principal) return planned;
-    return this.#renewPrevious(planned, id, planned.previous);
+  async #joinRenewal(planned: Renewal, generateId: () => string): Promise<Renewal | undefined> {
+    const { previous } = planned;
+    const first = await this.#findRenewal(planned);
+    const checked = previous.session ? { ...previous, renewalProof: first?.loginProof } : previous;
+    return first && this.#renewPrevious(planned, generateId(), checked);
+  }
+
+  /** Returns the session to which another request has renewed this login, unless it has ended. */
+  async #findRenewal({ previous, principal }: Renewal, ownId?: string): Promise<Stored | undefined> {
+    const firstId = (await readNewIds(this.#previous, previous.id).catch(() => [])).find((id) => id !== ownId);
+    const first = firstId === undefined ? undefined : await this.load(firstId).catch(ignoreGone);
+    return first && this.#userOf(first.snapshot) === principal ? first : undefined;
   }
 
   /** Returns the reason of the ID's earliest revocation at any replica, or `undefined` if one is unreachable. */
@@ -309,8 +392,7 @@ export class SwitchingRepository extends Repository {
 
   async #adopt(found: Stored, userAgent: string | undefined): Promise<Stored> {
     const adopted = await this.#createAdopted(found, userAgent).catch((error: unknown) => {
-      const isPermanent = [UsageError, InvalidRequestError, LimitExceededError].some((kind) => error instanceof kind);
-      throw isPermanent ? this.#reportUnadoptable(error) : error;
+      throw isUnadoptable(error) ? this.#reportUnadoptable(error) : error;
     });
     const again = await this.#loadPrevious(found.id).catch(ignore);
     const caughtUp = again && (await this.#copyLateWrite(found, again.snapshot, userAgent));
