@@ -65,16 +65,17 @@ impl Client {
     /// with a different key. Also fails if no node is reachable or accepts the records. After a failure, some
     /// records may already have been imported, and it is safe to retry the chunk.
     pub async fn import(&self, namespace: &str, chunk: pb::ExportChunk) -> Result<pb::ImportResponse, Error> {
-        self.import_chunk(namespace, chunk, false).await
+        self.import_chunk(namespace, chunk, false, 0).await
     }
 
-    /// Unstable. Like [`Self::import`], for a caller that knows whether the namespace had live sessions beforehand.
+    /// Unstable. Like [`Self::import`], for a caller that knows the further fields of [`pb::ImportRequest`].
     #[doc(hidden)]
     pub async fn import_chunk(
         &self,
         namespace: &str,
         chunk: pb::ExportChunk,
         namespace_in_use: bool,
+        exported_at_ms: u64,
     ) -> Result<pb::ImportResponse, Error> {
         let mut by_partition: BTreeMap<u32, Vec<pb::ExportedRecord>> = BTreeMap::new();
         for record in chunk.records {
@@ -91,6 +92,7 @@ impl Client {
                     fingerprint: chunk.fingerprint.clone(),
                     records: records.to_vec(),
                     namespace_in_use,
+                    exported_at_ms,
                 };
                 totals.add(&self.import_into_partition(partition, &request).await?);
             }

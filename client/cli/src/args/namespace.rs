@@ -141,8 +141,7 @@ Examples:
 
 The target must have the same cluster key and ID keys as the cluster that wrote the file. An
 import is idempotent: it keeps newer writes, and it does not restore sessions that the cluster
-knows to be revoked. Import into a new cluster before it serves logins, because records that the
-new cluster has created itself are not overwritten.")]
+knows to be revoked. A session whose ID the target already uses for another session is skipped.")]
 pub(crate) struct ImportArgs {
     /// Export file to import.
     #[arg(value_name = "FILE")]

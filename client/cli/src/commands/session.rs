@@ -259,7 +259,7 @@ impl SessionCommandRunner<'_> {
         let id = read_session_id(&target.id)?;
         let django_id = django_session_id(id.reveal());
         if self.takes_django_keys {
-            return Ok(SessionId::new(&*django_id));
+            return Ok(SessionId::new(&django_id));
         }
         // Other frameworks' IDs can look the same.
         if django_id != id.reveal() {

@@ -124,7 +124,7 @@ impl Import<'_> {
                     .as_ref()
                     .and_then(|it| it.get(namespace))
                     .is_some_and(|count| *count > 0);
-            let counts = self.client.import_chunk(namespace, chunk, is_in_use).await?;
+            let counts = self.client.import_chunk(namespace, chunk, is_in_use, header.began_at_ms).await?;
             if counts.policies_not_tightened > 0 {
                 self.output.print_note(format!(
                     "warning: namespace {namespace} may have newer sessions or a newer policy, so the backup's session limit \

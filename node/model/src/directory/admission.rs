@@ -35,6 +35,16 @@ pub struct LoginEvidence {
     pub seen_logouts: VersionVector,
 }
 
+impl LoginEvidence {
+    /// Gives the logouts of the cluster that issued a proof the IDs that they have after a restore.
+    pub fn import_from(&mut self, cluster: &[u8; 16]) {
+        let seen =
+            self.seen_logouts.dots.iter().map(|(origin, seq)| (origin.to_imported_origin(cluster), *seq));
+        // No logout has this writer. It marks the login as that cluster's.
+        self.seen_logouts.dots = seen.chain([(PREVIOUS_STORE, 1)]).collect();
+    }
+}
+
 /// Returns the earliest time at which a session may have been created.
 #[inline]
 #[must_use]
@@ -53,6 +63,8 @@ pub fn earliest_login_ms(session: &SessionView<'_>) -> Result<u64, DecodeError> 
     // An adoption always has the first user. A restored record does not show when its user came.
     let is_first_user = session.owner()?.generation == 0;
     let may_be_renewed = |writer: &Origin| is_restored(*writer) || is_first_user && *writer == PREVIOUS_STORE;
+    // A node's renewal leaves no trace of its own earlier login. This matters only if two clusters ran concurrently.
+    let is_created_here = !session.created().origin.is_from_another_cluster();
     let logins = session.logins()?;
     let times = logins.writes().iter().map(|login| match &login.value {
         Some(auth) if session.redis_key_generation() != RedisKeyGeneration::NONE => match auth.auth_time_ms {
@@ -60,6 +72,7 @@ pub fn earliest_login_ms(session: &SessionView<'_>) -> Result<u64, DecodeError> 
             login_ms => login_ms,
         },
         _ if crate::injected_bug!(RestoreSparesAdoptedSessions) => session.last_seen_ms(),
+        _ if is_created_here => session.created().wall_ms(),
         _ if login.dot.origin != PREVIOUS_STORE && login.clock().dots.keys().any(may_be_renewed) => {
             earliest_creation_ms(session)
         }
@@ -68,7 +81,15 @@ pub fn earliest_login_ms(session: &SessionView<'_>) -> Result<u64, DecodeError> 
     Ok(times.min().unwrap_or(0))
 }
 
+/// Returns whether a login was restored, or has another cluster's proof. Call this before taking the login.
+pub(super) fn is_login_of_another_cluster(session: &SessionView<'_>) -> Result<bool, DecodeError> {
+    Ok(session.logins()?.writes().iter().any(|login| {
+        is_restored(login.dot.origin)
+            || login.value.as_ref().is_some_and(|it| it.epoch_seen.get(&PREVIOUS_STORE) > 0)
+    }))
+}
+
 /// Returns whether `writer` is a node of a cluster whose backup was restored.
-pub(super) fn is_restored(writer: Origin) -> bool {
+fn is_restored(writer: Origin) -> bool {
     writer.is_from_another_cluster() && writer != PREVIOUS_STORE
 }

@@ -4,8 +4,9 @@
 //! unchanged, they could hide future writes of this cluster. Imported sessions therefore get *foreign*
 //! origins, which no node has.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::codec::for_each_origin;
 use super::counter::CounterContribution;
 use super::replays::{InvalidatedIdUse, InvalidatedIdUses};
 use super::rotation::Rotation;
@@ -55,6 +56,30 @@ impl Origin {
 }
 
 impl Session {
+    /// Unstable. Undoes the renaming of this cluster's own writers, in a record that returns through another cluster's
+    /// backup. Renaming is a hash, so it recognizes only the writers of the `stored` record and of the user's `logouts`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_own_origins(
+        self,
+        cluster_id: &[u8; 16],
+        stored: Option<&Self>,
+        logouts: &VersionVector,
+    ) -> Option<Self> {
+        let mut known: BTreeSet<Origin> = logouts.dots.keys().copied().collect();
+        if let Some(stored) = stored {
+            known.insert(stored.birth.created.origin);
+            for_each_origin(stored, &mut |origin| known.extend([origin]));
+        }
+        // A name that an earlier import has stored must stay, or its writes would count twice.
+        let originals: BTreeMap<Origin, Origin> = known
+            .iter()
+            .map(|origin| (origin.to_imported_origin(cluster_id), *origin))
+            .filter(|(renamed, _)| !known.contains(renamed))
+            .collect();
+        self.with_renamed_origins(&|origin| originals.get(&origin).copied().unwrap_or(origin))
+    }
+
     /// Returns this session with `map_origin` applied to every writer that it refers to, or `None` if two
     /// writers map to the same result.
     #[must_use]

@@ -7,12 +7,13 @@
 //! A cutoff is stored as an exemption, in place of the session key. Older nodes ignore it, and remove it with its logout.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use crdts::CmRDT;
 
 use super::{LOGOUT_EXEMPTIONS_SET_NAME, Principal, encode_key_with_suffix};
-use crate::directory::admission::{earliest_login_ms, is_restored};
+use crate::directory::admission::{earliest_login_ms, is_login_of_another_cluster};
 use crate::directory::erasure::last_logout_ms;
 use crate::session::epoch::includes_all_writes;
 use crate::session::{
@@ -21,52 +22,71 @@ use crate::session::{
 };
 
 /// Session keys are keyed hashes, so no client can give one this prefix.
-const KEY_PREFIX: u128 = u128::MAX << 65;
+const KEY_PREFIX: u128 = u128::MAX << 66;
+
+/// A login of the logout's own cluster that has not seen it was concurrent, and has ended. Records do not name their
+/// cluster, so a login from elsewhere needs more evidence than a local one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum CutoffKind {
+    /// The time of the logout. It spares this cluster's logins.
+    Logout,
+    /// The same time, in the backup of a cluster that had restored the logout, and ended the concurrent logins.
+    Inherited,
+    /// The time of a backup with the logout. A login after the last one is in none of them.
+    Export,
+}
 
 #[derive(Clone, Copy)]
 struct Cutoff {
+    kind: CutoffKind,
     at_ms: u64,
-    /// Whether the backup's cluster had itself restored the logout. Otherwise, a restored login that has not seen the
-    /// logout was concurrent with it, and has ended.
-    spares_restored_logins: bool,
 }
 
 impl Cutoff {
     fn to_key(self) -> Key {
-        Key((KEY_PREFIX | u128::from(self.spares_restored_logins) << 64 | u128::from(self.at_ms))
-            .to_be_bytes())
+        Key((KEY_PREFIX | (self.kind as u128) << 64 | u128::from(self.at_ms)).to_be_bytes())
     }
 
     fn from_key(key: Key) -> Self {
         let bits = u128::from_be_bytes(key.0);
-        Self { at_ms: bits as u64, spares_restored_logins: (bits >> 64) & 1 == 1 }
+        let kind = match (bits & !KEY_PREFIX) >> 64 {
+            0 => CutoffKind::Logout,
+            1 => CutoffKind::Inherited,
+            _ => CutoffKind::Export,
+        };
+        Self { kind, at_ms: bits as u64 }
     }
 }
 
 impl Principal {
     /// Unstable. Adds cutoffs to the logouts in another cluster's record, and returns the time after which a login follows
-    /// all of them. A login within `clock_skew_ms` of a logout is concurrent, and loses.
+    /// all of them. A login within `clock_skew_ms` of a logout is concurrent, and loses. `exported_at_ms` is 0 if unknown.
     #[doc(hidden)]
-    pub fn add_cutoffs(imported: &mut Session, clock_skew_ms: u64) -> Option<u64> {
+    pub fn add_cutoffs(imported: &mut Session, exported_at_ms: u64, clock_skew_ms: u64) -> Option<u64> {
         let latest_ms = last_logout_ms(imported)?.saturating_add(clock_skew_ms);
+        let export_ms = exported_at_ms.saturating_add(clock_skew_ms).max(latest_ms);
         let source = Self::from_records([&*imported]);
+        let inherited = source.effective_cutoffs();
         let SessionState::Live(body) = &mut imported.root else { return None };
-        for (logout, writes) in &source.global_logouts_by_id {
-            let inherited_ms = source.cutoffs().filter(|(_, it)| *it == logout).map(|(it, _)| it.at_ms).min();
-            let cutoff = Cutoff {
-                at_ms: inherited_ms.unwrap_or(latest_ms),
-                spares_restored_logins: inherited_ms.is_some(),
+        for (logout, writer, seq) in source.restored_logouts() {
+            let cutoffs = match inherited.get(&(logout, CutoffKind::Logout)).copied() {
+                Some(at_ms) => [Some(Cutoff { kind: CutoffKind::Inherited, at_ms }), None],
+                None => [
+                    Some(Cutoff { kind: CutoffKind::Logout, at_ms: latest_ms }),
+                    (exported_at_ms != 0).then_some(Cutoff { kind: CutoffKind::Export, at_ms: export_ms }),
+                ],
             };
-            let (writer, &seq) = writes.dots.first_key_value()?;
             // Every import must choose the same write ID. A pruned backup would drop a member with the logout's own ID.
-            let origin = Origin { incarnation: !writer.incarnation, ..*writer };
-            body.sets
-                .entry(LOGOUT_EXEMPTIONS_SET_NAME.into())
-                .or_default()
-                .entry(encode_key_with_suffix(&cutoff.to_key(), logout))
-                .or_insert_with(|| SetMemberPresence::default().add(Dot { origin, seq }));
+            let origin = Origin { incarnation: !writer.incarnation, ..writer };
+            for cutoff in cutoffs.into_iter().flatten() {
+                body.sets
+                    .entry(LOGOUT_EXEMPTIONS_SET_NAME.into())
+                    .or_default()
+                    .entry(encode_key_with_suffix(&cutoff.to_key(), logout))
+                    .or_insert_with(|| SetMemberPresence::default().add(Dot { origin, seq }));
+            }
         }
-        (!source.global_logouts_by_id.is_empty()).then_some(latest_ms)
+        source.restored_logouts().next().map(|_| latest_ms)
     }
 
     /// Unstable. Returns the logouts that precede the login in `record`: those that it has `seen`, and the restored ones
@@ -83,18 +103,37 @@ impl Principal {
         }
         let session = SessionView::open(record, limits)?;
         let login_ms = earliest_login_ms(&session)?;
-        let is_restored_login = session.logins()?.writes().iter().any(|login| is_restored(login.dot.origin));
-        let writes = self
-            .cutoffs()
-            .filter(|(it, _)| login_ms > it.at_ms && (it.spares_restored_logins || !is_restored_login))
-            .filter_map(|(_, logout)| self.global_logouts_by_id.get(logout))
-            .flat_map(|writes| &writes.dots);
+        let is_local = !is_login_of_another_cluster(&session)?;
+        let cutoffs = self.effective_cutoffs();
         let mut earlier = seen.clone();
-        // A logout that comes back through another cluster's backup keeps its local write, which has no cutoff.
-        for (&origin, &seq) in writes.filter(|(origin, _)| origin.is_from_another_cluster()) {
-            earlier.apply(Dot { origin, seq }.into());
+        for (logout, origin, seq) in self.restored_logouts() {
+            let follows = |kind| cutoffs.get(&(logout, kind)).is_some_and(|at_ms| login_ms > *at_ms);
+            if is_local && follows(CutoffKind::Logout)
+                || follows(CutoffKind::Inherited)
+                || follows(CutoffKind::Export)
+            {
+                earlier.apply(Dot { origin, seq }.into());
+            }
         }
         Ok(Cow::Owned(earlier))
+    }
+
+    /// Returns the ID, writer and sequence number of each logout that another cluster wrote.
+    pub(super) fn restored_logouts(&self) -> impl Iterator<Item = (&Bytes, Origin, u64)> {
+        self.global_logouts_by_id
+            .iter()
+            .flat_map(|(logout, writes)| writes.dots.iter().map(move |(writer, seq)| (logout, *writer, *seq)))
+            .filter(|(_, writer, _)| writer.is_from_another_cluster())
+    }
+
+    /// Several backups can have one logout. The last export counts, and the lowest bound on the logout's own time.
+    fn effective_cutoffs(&self) -> BTreeMap<(&Bytes, CutoffKind), u64> {
+        let mut times = BTreeMap::new();
+        for (Cutoff { kind, at_ms }, logout) in self.cutoffs() {
+            let time = times.entry((logout, kind)).or_insert(at_ms);
+            *time = if kind == CutoffKind::Export { at_ms.max(*time) } else { at_ms.min(*time) };
+        }
+        times
     }
 
     /// Returns each cutoff with the ID of its logout.
@@ -116,6 +155,7 @@ mod tests {
     const LOGOUT_MS: u64 = 1_800_000_000_000;
     const SKEW_MS: u64 = 500;
     const LATER_MS: u64 = LOGOUT_MS + SKEW_MS + 1;
+    const EXPORT_MS: u64 = LOGOUT_MS + 60_000;
 
     fn log_out() -> Session {
         let changes =
@@ -131,7 +171,7 @@ mod tests {
 
     fn restore(record: Session, cluster: u8) -> Session {
         let mut record = record.with_renamed_origins(&|it| it.to_imported_origin(&[cluster; 16])).unwrap();
-        Principal::add_cutoffs(&mut record, SKEW_MS);
+        Principal::add_cutoffs(&mut record, EXPORT_MS, SKEW_MS);
         round_trip_fragment(&record)
     }
 
@@ -144,11 +184,12 @@ mod tests {
     }
 
     #[test]
-    fn restored_logout_spares_only_later_logins_of_this_cluster() {
+    fn restored_logout_spares_only_later_logins_of_other_clusters() {
         let logouts = [restore(log_out(), 1)];
         assert!(survives(&log_in(None, LATER_MS), &logouts));
         assert!(!survives(&log_in(None, LATER_MS - 1), &logouts));
         assert!(!survives(&restore(log_in(None, LATER_MS), 1), &logouts));
+        assert!(survives(&restore(log_in(None, EXPORT_MS + SKEW_MS + 1), 2), &logouts));
     }
 
     #[test]

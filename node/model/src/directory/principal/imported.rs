@@ -2,7 +2,7 @@
 
 use super::{
     LOGOUT_EXEMPTIONS_SET_NAME, Principal, USER_SESSIONS_SET_NAME, build_set_changes, encode_key_with_suffix,
-    find_set_members_by_name, logout_ids,
+    find_set_members_by_name,
 };
 use crate::command::Changes;
 use crate::directory::SessionListEntry;
@@ -21,10 +21,10 @@ impl Principal {
     #[doc(hidden)]
     #[must_use]
     pub fn exempt_from_imported_logouts(&self, imported: &Session, sessions: &[Key]) -> Option<Changes> {
-        let imported = imported.body()?;
+        let imported = Self::from_records([imported]);
         let exemptions: Vec<_> = sessions
             .iter()
-            .flat_map(|key| logout_ids(imported).map(move |logout| (*key, logout.clone())))
+            .flat_map(|key| imported.restored_logouts().map(move |(logout, ..)| (*key, logout.clone())))
             .filter(|exemption| !self.logout_exemptions.contains(exemption))
             .map(|(key, logout)| encode_key_with_suffix(&key, &logout))
             .collect();

@@ -38,6 +38,8 @@ mod shape;
 mod tests;
 mod write;
 
+pub(super) use self::origins::for_each_origin;
+
 use bytes::Bytes;
 
 pub(crate) use decode::{Decoder, SortedFieldNameReader, name_equals};

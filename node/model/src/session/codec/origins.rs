@@ -122,7 +122,7 @@ impl OriginTable {
 
 /// Calls `visit` with the ID of each node whose writes the session's content or revocation refers to. The
 /// same ID can be visited more than once.
-pub(super) fn for_each_origin(session: &Session, visit: &mut impl FnMut(Origin)) {
+pub(in crate::session) fn for_each_origin(session: &Session, visit: &mut impl FnMut(Origin)) {
     let body = match &session.root {
         SessionState::Revoked(revocation) => return visit(revocation.stamp.origin),
         SessionState::Live(body) => body,

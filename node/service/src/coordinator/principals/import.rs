@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::Command;
 use sojourn_model::directory::Principal;
-use sojourn_model::directory::admission::earliest_login_ms;
 use sojourn_model::directory::decision::Decision;
 use sojourn_model::directory::erasure::{Erasure, read_list_keys};
 use sojourn_model::directory::policy::imported::{may_end_existing_sessions, withhold_tightening};
-use sojourn_model::session::{Key, Session, SessionLimits, SessionView};
+use sojourn_model::session::{Key, Session, SessionLimits, VersionVector};
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::CommittedWrite;
 
@@ -27,12 +26,15 @@ impl RequestCoordinator {
         &self,
         key: Key,
         mut imported: Session,
-        is_from_another_cluster: bool,
+        exported_elsewhere_at_ms: Option<u64>,
         deadline: Deadline,
     ) -> Result<CommittedWrite, Failure> {
-        if is_from_another_cluster
-            && let Some(cutoff_ms) =
-                Principal::add_cutoffs(&mut imported, self.engine.config().clock_offset_max_ms)
+        if let Some(exported_at_ms) = exported_elsewhere_at_ms
+            && let Some(cutoff_ms) = Principal::add_cutoffs(
+                &mut imported,
+                exported_at_ms,
+                self.engine.config().clock_offset_max_ms,
+            )
         {
             self.exempt_later_logins_for_older_nodes(key, &imported, cutoff_ms, deadline).await?;
         }
@@ -113,12 +115,14 @@ impl RequestCoordinator {
         };
         let logins: Vec<_> =
             lists.iter().flat_map(Principal::local_logins).filter(|it| it.login_ms > cutoff_ms).collect();
+        let logouts = Principal::from_records([imported]);
+        let none = VersionVector::new();
         let mut later = Vec::new();
         for login in logins {
             let wait = deadline.remaining_wait_time(&*self.env.clock);
-            if let Some(record) = self.fetch_session_state(login.key, wait).await?
-                && earliest_login_ms(&SessionView::open(&record, &self.decode_limits)?)? > cutoff_ms
-            {
+            let Some(record) = self.fetch_session_state(login.key, wait).await? else { continue };
+            let earlier = logouts.logouts_before_login(&none, &record, &self.decode_limits)?;
+            if logouts.end_cause_from_logouts_seen_at_login(&login.key, &earlier, 0, 0).is_none() {
                 later.push(login.key);
             }
         }

@@ -5,7 +5,7 @@ use sojourn_model::command::Command;
 use sojourn_model::session::versions::NEVER_RULE_CODE;
 use sojourn_model::session::{
     Key, LiveSessionBody, RedisKeyGeneration, Session, SessionIdSecretHash, SessionState, SessionValidity,
-    SessionView,
+    SessionView, VersionVector,
 };
 use sojourn_model::step::WriteFormat;
 use sojourn_proto::export::v1 as pb;
@@ -85,6 +85,16 @@ impl SessionRequestService {
             shown: SessionIdSecretHash::FOR_UNROTATED_ID,
         };
         self.require_local_partition(target.partition)?;
+        let is_foreign = instance_ids.exporting_cluster != instance_ids.importing_cluster;
+        if is_foreign {
+            let Some(recognized) =
+                self.recognize_own_writes(key, session, &instance_ids.importing_cluster).await?
+            else {
+                response.refused += 1;
+                return Ok(());
+            };
+            session = recognized;
+        }
         if self.coordinator.is_erased_import(key, &session).await? {
             response.ended += 1;
             return Ok(());
@@ -109,7 +119,6 @@ impl SessionRequestService {
             SessionState::Live(_) => None,
         };
         let result = if u32::from(target.partition.0) == self.coordinator.partition_count {
-            let is_foreign = instance_ids.exporting_cluster != instance_ids.importing_cluster;
             let withhold = self.coordinator.withhold_imported_tightening(
                 key,
                 &mut session,
@@ -117,7 +126,9 @@ impl SessionRequestService {
                 deadline,
             );
             response.policies_not_tightened += u64::from(withhold.await?);
-            self.coordinator.import_global_record(key, session, is_foreign, deadline).await
+            self.coordinator
+                .import_global_record(key, session, is_foreign.then_some(request.exported_at_ms), deadline)
+                .await
         } else {
             self.import_session(target, record, session, options, deadline).await
         };
@@ -148,6 +159,28 @@ impl SessionRequestService {
             },
         }
         Ok(())
+    }
+
+    /// After a failback, a session must merge with its original, and a login must still cover the logouts that it saw.
+    async fn recognize_own_writes(
+        &self,
+        key: Key,
+        imported: Session,
+        cluster_id: &[u8; 16],
+    ) -> Result<Option<Session>, Failure> {
+        let coordinator = &self.coordinator;
+        // The merge reports an unreadable record.
+        let stored = coordinator.engine.read(key).await.ok().flatten();
+        let stored = stored.and_then(|it| Session::decode(&it.state, &coordinator.decode_limits).ok());
+        let logouts = match imported.body().and_then(|body| body.auth.value()) {
+            Some(login) => {
+                let name =
+                    PrincipalName { namespace: &imported.birth.namespace, principal: &login.principal };
+                coordinator.load_global_logouts(name).await?
+            }
+            None => VersionVector::new(),
+        };
+        Ok(imported.with_own_origins(cluster_id, stored.as_ref(), &logouts))
     }
 
     async fn import_session(

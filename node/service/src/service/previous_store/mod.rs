@@ -118,10 +118,7 @@ impl SessionRequestService {
                 evidence.seen_logouts = VersionVector::new();
             }
         } else if lineage != self.local_cluster_instance_id()? {
-            // A restore gives that cluster's logouts the same IDs.
-            let seen = evidence.seen_logouts.dots.iter();
-            evidence.seen_logouts.dots =
-                seen.map(|(origin, seq)| (origin.to_imported_origin(&lineage), *seq)).collect();
+            evidence.import_from(&lineage);
         }
         Ok(evidence)
     }

@@ -57,6 +57,7 @@ impl RaceClient<'_> {
                 fingerprint,
                 records,
                 namespace_in_use: true,
+                exported_at_ms: 0,
             };
             match ExportServiceClient::new(self.channel.clone()).import(with_deadline(request)).await {
                 Ok(response) if response.get_ref().refused == 0 => {}
