@@ -75,7 +75,8 @@ def test_no_replica_accepts_an_id_that_a_read_at_all_reported_as_replaced(binari
 
 def test_adoption_under_a_generated_id_is_listed_everywhere(nodes):
     for count, node in enumerate(nodes, 1):
-        created = node.call("Create", switchedAtMs=SWITCHED_AT_MS, changes=login("generated"), options=ALL)
+        adoption = {"switchedAtMs": SWITCHED_AT_MS, "loginProof": node.prove("generated")}
+        created = node.call("Create", **adoption, changes=login("generated"), options=ALL)
         assert {it.count_sessions("generated") for it in nodes} == {count}
         assert nodes[0].get(created["sessionId"]) == {}
 

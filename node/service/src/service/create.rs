@@ -38,6 +38,13 @@ impl SessionRequestService {
         }
         create.is_new_id = adopted_id.is_empty();
         if id_options.switched_at_ms != 0 {
+            // An ID that is empty by mistake must not yield a session.
+            if create.is_new_id && id_options.login_proof.is_empty() {
+                return Err(Failure::invalid_field(
+                    "switched_at_ms",
+                    "0 unless adopted_session_id or login_proof is set",
+                ));
+            }
             // An older node would ignore the field in a forwarded request, and create a new login.
             self.coordinator.require_format_10("adopting a session")?;
         } else if !id_options.login_proof.is_empty() {

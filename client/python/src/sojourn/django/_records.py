@@ -147,7 +147,8 @@ class Records:
             device=self._browser.device[: DEVICE_BYTES_MAX - len(device_suffix)] + device_suffix,
             absolute_timeout=decode.timestamp(original.state["absoluteDeadlineMs"]) - created_at,
             switched_at=created_at,
-            login_proof=original.renewal_proof,
+            # A node generates the ID only with a proof. A malformed one proves nothing.
+            login_proof=original.renewal_proof or "none",
             consistency="all",
         )
         try:
