@@ -63,7 +63,7 @@ pub fn earliest_login_ms(session: &SessionView<'_>) -> Result<u64, DecodeError> 
     // An adoption always has the first user. A restored record does not show when its user came.
     let is_first_user = session.owner()?.generation == 0;
     let may_be_renewed = |writer: &Origin| is_restored(*writer) || is_first_user && *writer == PREVIOUS_STORE;
-    // A node's renewal leaves no trace of its own earlier login. This matters only if two clusters ran concurrently.
+    // A renewal overwrites the same node's earlier login. This matters only if two clusters ran concurrently.
     let is_created_here = !session.created().origin.is_from_another_cluster();
     let logins = session.logins()?;
     let times = logins.writes().iter().map(|login| match &login.value {

@@ -4,7 +4,7 @@
 //! A restore therefore adds a *cutoff* time to each logout, in the same write. It also protects the logins that the
 //! restore does not know, such as those in a partitioned region.
 //!
-//! A cutoff is stored as an exemption, in place of the session key. Older nodes ignore it, and remove it with its logout.
+//! A cutoff is stored as an exemption, instead of the session key. Older nodes ignore it, and remove it with its logout.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
