@@ -13,8 +13,8 @@ from tests.support.web import fetch
 FORM = [("Content-Type", "application/x-www-form-urlencoded")]
 
 
-@pytest.mark.parametrize("moment", ["before the start", "after a request"])
-def test_frozen_node_at_the_first_address_fails_no_request(binaries, stack, tmp_path, moment):
+@pytest.mark.parametrize("moment", ["before the start", "after the start", "after a request", "before a write"])
+def test_frozen_node_at_the_first_address_fails_no_login(binaries, stack, tmp_path, moment):
     def freeze():
         first.process.send_signal(signal.SIGSTOP)
         stack.callback(first.process.send_signal, signal.SIGCONT)
@@ -39,7 +39,11 @@ def test_frozen_node_at_the_first_address_fails_no_request(binaries, stack, tmp_
         freeze()
     shop = stack.enter_context(running(binaries / "examples/shop", env=env, log=log))
     wait_for_server(shop, log, lambda: "listening" in log.read_text())
-    log_in()
+    if moment != "after the start":
+        log_in()
     freeze()
+    if moment == "before a write":
+        # The frozen node has received this write, so no other node may repeat it.
+        assert fetch(port, "/cart", FORM, b"item=tea").status == 500
     for _ in range(5):
         log_in()

@@ -3,10 +3,12 @@
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use sojourn_proto::metadata;
 use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
+use tokio::time::Instant;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
@@ -24,6 +26,7 @@ pub(super) struct NodeConnectionPool {
     pub(super) health: NodeHealth,
     pipeline_limits: PipelineLimits,
     response_bytes_max: usize,
+    connect_timeout: Duration,
     /// The connections to the node. Each request stream has its own connection, so that the node can spread
     /// the load over its CPU cores.
     connections: Vec<PooledConnection>,
@@ -37,19 +40,22 @@ struct PooledConnection {
 }
 
 /// Closes a pipeline when neither the pool nor a request in flight uses it anymore.
-pub(super) struct PipelineHandle(Arc<Pipeline>);
+pub(super) struct PipelineHandle {
+    pipeline: Arc<Pipeline>,
+    open_deadline: Instant,
+}
 
 impl Deref for PipelineHandle {
     type Target = Pipeline;
 
     fn deref(&self) -> &Pipeline {
-        &self.0
+        &self.pipeline
     }
 }
 
 impl Drop for PipelineHandle {
     fn drop(&mut self) {
-        self.0.abort(Error::unavailable("the stream is no longer in use"));
+        self.pipeline.abort(Error::unavailable("the stream is no longer in use"));
     }
 }
 
@@ -70,10 +76,15 @@ impl NodeConnectionPool {
             requests_per_batch_max: config.batch_calls_max,
             batch_bytes_max: config.batch_bytes_max,
         };
-        let health = NodeHealth::default();
-        let next_connection_index = AtomicUsize::new(0);
-        let response_bytes_max = config.message_bytes_max;
-        Self { identity, health, pipeline_limits, response_bytes_max, connections, next_connection_index }
+        Self {
+            identity,
+            health: NodeHealth::default(),
+            pipeline_limits,
+            response_bytes_max: config.message_bytes_max,
+            connect_timeout: Duration::from_millis(config.connect_timeout_ms.into()),
+            connections,
+            next_connection_index: AtomicUsize::new(0),
+        }
     }
 
     /// Returns the next multiplexed request stream (pipeline) to the node, in round-robin order. Opens a new
@@ -92,22 +103,22 @@ impl NodeConnectionPool {
             Arc::clone(&pipeline),
             self.response_bytes_max,
         ));
-        Some(Arc::clone(current.insert(Arc::new(PipelineHandle(pipeline)))))
+        let open_deadline = runtime::now() + self.connect_timeout;
+        Some(Arc::clone(current.insert(Arc::new(PipelineHandle { pipeline, open_deadline }))))
     }
 
-    /// Replaces a stream to a URL after its node has failed. Load balancers leave open connections where they are,
-    /// so the client would otherwise keep using that node.
+    /// Replaces a URL's streams to the node that `failed` leads to. Load balancers leave open connections where they
+    /// are, so the client would otherwise keep using that node.
     pub(super) fn rebalance(&self, failed: &Arc<PipelineHandle>) {
-        // A stream that has not opened yet is subject to the connect timeout instead.
-        if failed.node_incarnation().is_none() {
-            return;
-        }
+        let incarnation = failed.node_incarnation();
+        let shares_failure = |current: &Arc<PipelineHandle>| match incarnation {
+            Some(_) => current.node_incarnation() == incarnation,
+            // Without TLS, connecting to a frozen node succeeds, so the connect timeout must also cover the stream.
+            None => Arc::ptr_eq(current, failed) && runtime::now() >= failed.open_deadline,
+        };
         for connection in &self.connections {
             if let Channel::Url(channel) = &connection.channel {
-                connection
-                    .pipeline
-                    .lock()
-                    .take_if(|current| Arc::ptr_eq(current, failed) && channel.reconnect());
+                connection.pipeline.lock().take_if(|current| shares_failure(current) && channel.reconnect());
             }
         }
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 
 use super::{Connection, Connector};
 
@@ -54,9 +54,8 @@ impl FailoverConnector {
 impl Connector for FailoverConnector {
     fn connect<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
         Box::pin(async move {
-            let malformed = || io::Error::new(io::ErrorKind::InvalidInput, "it is not a host:port address");
-            let addresses = lookup_host(sojourn_net::split_address(authority).ok_or_else(malformed)?).await?;
-            Ok(Box::new(self.connect_to_any(addresses.collect()).await?) as Box<dyn Connection>)
+            let addresses = sojourn_net::resolve(authority).await?;
+            Ok(Box::new(self.connect_to_any(addresses).await?) as Box<dyn Connection>)
         })
     }
 }

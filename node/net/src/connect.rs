@@ -21,12 +21,19 @@ const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// Fails if the address is malformed, the host cannot be resolved, or none of its addresses accepts a
 /// connection.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
+    connect_to_first_responding(resolve(address).await?).await
+}
+
+/// Unstable. Returns the addresses of `host:port` in the resolver's order of preference (RFC 6724).
+///
+/// # Errors
+/// Fails if the address is malformed, or the host cannot be resolved.
+#[doc(hidden)]
+pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     let malformed =
         || io::Error::new(io::ErrorKind::InvalidInput, format!("{address:?} is not a host:port address"));
     let host_and_port = split_address(address).ok_or_else(malformed)?;
-    // The resolver sorts the addresses by preference (RFC 6724).
-    let addresses = tokio::net::lookup_host(host_and_port).await?.collect();
-    connect_to_first_responding(addresses).await
+    Ok(tokio::net::lookup_host(host_and_port).await?.collect())
 }
 
 /// Connects to whichever of `addresses` responds first.

@@ -7,7 +7,7 @@ mod credentials;
 mod redial;
 
 pub use address::{check_address, split_address};
-pub use connect::{connect, connect_to_first_responding};
+pub use connect::{connect, connect_to_first_responding, resolve};
 pub use credentials::hide_credentials;
 pub use redial::connect_with_retry_after_stall;
 

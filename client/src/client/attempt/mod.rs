@@ -220,7 +220,10 @@ impl ClientInner {
         let is_unresponsive = pipeline.is_closed() || pipeline.received_response_count() == responses_before;
         if is_unresponsive && !matches!(attempt_error, AttemptError::NonRetryable(_)) {
             node.health.record_failure(self.uptime(), 0);
-            if !matches!(attempt_error, AttemptError::Shed(_)) {
+            // A retry that is meant for another process was not sent, so it is no reason to leave this one.
+            let was_withheld =
+                required_incarnation.zip(pipeline.node_incarnation()).is_some_and(|(a, b)| a != b);
+            if !was_withheld && !matches!(attempt_error, AttemptError::Shed(_)) {
                 node.rebalance(&pipeline);
             }
         }
