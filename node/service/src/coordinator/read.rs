@@ -96,6 +96,9 @@ impl RequestCoordinator {
         )
         .map(drop)
         .map_err(|error| {
+            if !matches!(error, AttemptError::Failed(_)) {
+                return error;
+            }
             match progress.loaded_records.try_get_encoded_state(&self.engine, context.target_session.key) {
                 Ok(Some(state)) => self.add_id_reuse_time_to_error(error, &state),
                 _ => error,

@@ -17,12 +17,13 @@ impl RequestCoordinator {
             return Ok(false);
         }
         let check_ms = logout_check_time_ms(self.engine.trusted_wall_ms()?);
+        let record = session.encode();
         for write in body.auth.writes() {
             let Some(login) = &write.value else { continue };
             let name = PrincipalName { namespace: &session.birth.namespace, principal: &login.principal };
             let keys = self.list_of(name).record_keys(check_ms).map(logout_record_key).collect();
             let logouts = Principal::from_records(&self.load_global_records(keys).await?);
-            if self.is_erased_login(&logouts, key, &session.encode(), login)? {
+            if self.is_erased_login(&logouts, key, &record, login)? {
                 return Ok(true);
             }
         }
