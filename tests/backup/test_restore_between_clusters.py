@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from tests.adoption.api import REVOKED, Api, login, new_id
 from tests.support.polling import wait_until
 from tests.support.protos import DIRECTORY
@@ -43,21 +45,26 @@ def test_later_logins_survive_if_their_cluster_never_restored_the_logout(sites, 
             assert [api(site).get(it) for it in sessions] == [{}, {}]
 
 
-def test_failback_merges_sessions_with_their_originals(sites, tmp_path):
-    with sites.start() as primary, sites.start() as standby:
+@pytest.mark.parametrize(("eu", "others"), [(1, {}), (5, {"us": 1})], ids=["one node", "five plus one"])
+def test_failback_merges_sessions_with_their_originals(sites, tmp_path, eu, others):
+    with sites.start(releases=(sites.binaries,) * eu, **others) as primary, sites.start(**others) as standby:
         end_users(primary)
         copied = primary.log_in("ada")
         visit = {"addCounters": {"visits": 1}}
         api(primary).call("Update", sessionId=copied, changes=visit)
+        primary.settle()
         standby.restore(primary.backup(tmp_path)["dir"])
         later = [standby.log_in(user) for user in ENDINGS]
         current = renew(standby, copied, "ada")
         api(standby).call("Update", sessionId=current, changes=visit)
         api(standby).call("EndAllSessions", DIRECTORY, principal="ada", keepSessionId=current)
+        standby.settle()
         for backups in [standby.backup(tmp_path)["dir"], tmp_path]:
             assert primary.restore(backups)["conflicting"] == 0
-            assert [api(primary).get(it) for it in [copied, current, *later]] == ["SESSION_ROTATED", {}, {}, {}]
-            assert api(primary).call("Get", sessionId=current)["session"]["counters"] == {"visits": "2"}
+            primary.settle()
+            for node in [Api(primary, it) for it in primary.nodes]:
+                assert [node.get(it) for it in [copied, current, *later]] == ["SESSION_ROTATED", {}, {}, {}]
+                assert node.call("Get", sessionId=current)["session"]["counters"] == {"visits": "2"}
 
 
 def test_renewal_does_not_escape_the_logout_of_a_concurrent_cluster(sites, tmp_path):
