@@ -28,16 +28,42 @@ def silent_address(request, proxy):
         yield f"{SILENT}:{proxy.server_port}"
 
 
-def test_a_names_second_address_serves(connect, eu, proxy, silent_address, monkeypatch):
+@pytest.fixture
+def addresses(monkeypatch):
+    """The addresses of `localhost`."""
+    addresses = [SILENT, "127.0.0.1"]
     resolve = socket.getaddrinfo
 
-    def resolve_to_both(host, *arguments, **options):
-        results = resolve(host, *arguments, **options)
-        is_name = host in ("localhost", b"localhost")
-        return resolve(SILENT, *arguments, **options) + results if is_name else results
+    def resolve_to_all(host, *arguments, **options):
+        hosts = addresses if host in ("localhost", b"localhost") else [host]
+        return [result for each in hosts for result in resolve(each, *arguments, **options)]
 
-    monkeypatch.setattr(socket, "getaddrinfo", resolve_to_both)
-    connect(f"http://localhost:{proxy.server_port}", attempt_timeout=0.2, retries=5).get(eu.create().id)
+    monkeypatch.setattr(socket, "getaddrinfo", resolve_to_all)
+    return addresses
+
+
+@pytest.mark.usefixtures("addresses", "silent_address")
+def test_a_names_second_address_serves(connect, eu, named_proxy):
+    session = eu.create()
+    writer, reader = (connect(named_proxy, attempt_timeout=0.2, retries=5) for _ in range(2))
+    writer.update(session.id, increment={"visits": 1})
+    assert reader.get(session.id).counters == {"visits": 1}
+
+
+@pytest.mark.usefixtures("addresses")
+@pytest.mark.parametrize("silent_address", ["hangs"], indirect=True)
+def test_a_deadline_below_the_attempt_timeout_reaches_the_second_address(connect, eu, named_proxy, silent_address):
+    connect(named_proxy).get(eu.create().id, timeout=2)
+
+
+@pytest.mark.parametrize("silent_address", ["hangs"], indirect=True)
+def test_an_increment_is_resent_only_to_the_same_address(connect, eu, proxy, named_proxy, addresses, silent_address):
+    session = eu.create()
+    addresses.reverse()
+    proxy.before = lambda _method: addresses.reverse()
+    proxy.faults = ["drop"]
+    connect(named_proxy).update(session.id, increment={"visits": 1})
+    assert (len(proxy.requests), eu.get(session.id).counters) == (2, {"visits": 1})
 
 
 @pytest.mark.parametrize("silent_address", ["hangs"], indirect=True)

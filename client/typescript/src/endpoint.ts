@@ -47,6 +47,10 @@ export class Endpoint {
     ].join("\r\n");
   }
 
+  get mayHaveSeveralAddresses(): boolean {
+    return this.#pool.addresses.mayBeSeveral;
+  }
+
   /** Sends one request, without retries. */
   send(attempt: Attempt): Promise<Outcome> {
     return new Promise((resolve) => {

@@ -59,7 +59,8 @@ export class Transport {
           if (this.#isClosed) throw failures.unknownOutcome ?? new UsageError("the client is closed");
           if (remainingMs() <= 0) throw failures.mostInformative();
           // However short the deadline is, a silent node leaves time for the next one.
-          const shareMs = untried > 0 ? Math.ceil(remainingMs() / 2) : remainingMs();
+          const hasNextAddress = round === 0 && this.#config.attemptsPerNodeMax > 1 && endpoint.mayHaveSeveralAddresses;
+          const shareMs = untried > 0 || hasNextAddress ? Math.ceil(remainingMs() / 2) : remainingMs();
           const silenceMs = Math.min(this.#config.attemptTimeoutMs * 2 ** round, shareMs);
           const outcome = await endpoint.send(this.#attempt(request, causalToken, silenceMs, remainingMs()));
           if ("response" in outcome) {

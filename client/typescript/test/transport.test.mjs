@@ -92,6 +92,8 @@ test("a name's second address serves while the first one hangs", async (t) => {
   const addresses = [SILENT, "127.0.0.1"].map((address) => ({ address, family: 4 }));
   t.mock.method(dns, "lookup", (_host, _options, callback) => process.nextTick(callback, null, addresses));
   await connect(`http://localhost:${PORT}`, { attemptTimeoutMs: 200 }).login(uniqueName());
+  // This deadline is below the attempt timeout.
+  await connect(`http://localhost:${PORT}`, { timeoutMs: 2_000 }).login(uniqueName());
 });
 
 test("requests complete under fake timers, and after them", async () => {

@@ -91,7 +91,7 @@ class BlockingConnection:
         except (OSError, ValueError, http.client.HTTPException) as error:
             # The message of a protocol error can quote the response, so report only its type.
             kind = FailureKind.TIMED_OUT if isinstance(error, TimeoutError) else FailureKind.CONNECTION_LOST
-            return Failure(kind, type(error).__name__)
+            return Failure(kind, type(error).__name__, self.address)
 
     def _write(self, attempt: Attempt) -> None:
         # The client has validated every header value that comes from its caller.

@@ -51,7 +51,7 @@ class ClientCore(ABC, Generic[Pool]):
             timeout: The time limit for a request, including all retries.
             attempt_timeout: How long to wait for a node before failing over. It doubles with each retry.
             retries: How often to try the list of nodes again.
-            load_balanced: Whether a URL leads to several nodes. A non-idempotent write is then never resent.
+            load_balanced: Whether an address leads to several nodes. A non-idempotent write is then never resent.
         """
         endpoints = config.endpoints(url)
         self._settings = RetrySettings(
@@ -78,7 +78,7 @@ class ClientCore(ABC, Generic[Pool]):
 
     def _steps(self, call: Call[T]) -> Steps[T]:
         try:
-            body = yield from RetryingRequest(call, self._nodes, self._settings).run()
+            body = yield from RetryingRequest(call, self._nodes, self._addresses, self._settings).run()
         except ConsistencyNotReachedError as error:
             self._remember(call, error.session_id, error.causal_token)
             raise

@@ -41,7 +41,7 @@ class AsyncConnection(httpcore.AsyncHTTPConnection):
                 async for chunk in response.aiter_stream():
                     _http.append_chunk(body, chunk, attempt)
         except _TRANSPORT_ERRORS as error:
-            return _failure(error)
+            return _failure(error, self.address)
         return Reply(response.status, bytes(body))
 
 
@@ -61,9 +61,9 @@ def _echoed_ids(response: httpcore.Response) -> list[str]:
     return [value.decode("latin-1") for name, value in response.headers if name.lower().decode() == REQUEST_ID_HEADER]
 
 
-def _failure(error: Exception) -> Failure:
+def _failure(error: Exception, address: str) -> Failure:
     if isinstance(error, httpcore.ConnectError | httpcore.ConnectTimeout):
         return _http.not_sent(error)
     # The message of a protocol error can quote the response, so report only its type.
     is_timeout = isinstance(error, httpcore.TimeoutException | TimeoutError)
-    return Failure(FailureKind.TIMED_OUT if is_timeout else FailureKind.CONNECTION_LOST, type(error).__name__)
+    return Failure(FailureKind.TIMED_OUT if is_timeout else FailureKind.CONNECTION_LOST, type(error).__name__, address)

@@ -70,7 +70,7 @@ class Resolver:
 
     def resolve(self, attempt: Attempt) -> list[str]:
         """Returns at least one IP address, or raises `OSError`."""
-        if _is_address(attempt.node.host):
+        if is_address(attempt.node.host):
             return [attempt.node.host]
         lookup = self._look_up(attempt.node)
         # Wait for the thread to exit, because uWSGI may fork next, or run no thread between requests.
@@ -79,7 +79,7 @@ class Resolver:
         return lookup.result()
 
     async def resolve_async(self, attempt: Attempt) -> list[str]:
-        if _is_address(attempt.node.host):
+        if is_address(attempt.node.host):
             return [attempt.node.host]
         lookup = self._look_up(attempt.node)
         finished = asyncio.wrap_future(lookup.finished)
@@ -97,7 +97,7 @@ class Resolver:
         return lookup
 
 
-def _is_address(host: str) -> bool:
+def is_address(host: str) -> bool:
     try:
         ipaddress.ip_address(host)
     except ValueError:

@@ -10,6 +10,7 @@ from typing import Any
 
 from . import _decode as decode
 from . import _encode as encode
+from ._addresses import Addresses
 from ._call import Call, Effect
 from ._config import Endpoint
 from ._nodes import Nodes
@@ -53,9 +54,10 @@ class RetrySettings:
 class RetryingRequest:
     """One request, over all of its attempts."""
 
-    def __init__(self, call: Call[Any], nodes: Nodes, settings: RetrySettings) -> None:
+    def __init__(self, call: Call[Any], nodes: Nodes, addresses: Addresses, settings: RetrySettings) -> None:
         self._call = call
         self._nodes = nodes
+        self._addresses = addresses
         self._settings = settings
         self._body = encode.request_body(call.message)
         timeout = call.options.get("timeout")
@@ -82,7 +84,8 @@ class RetryingRequest:
                 if remaining <= 0:
                     break
                 # However short the deadline is, a silent node leaves time for the next one.
-                share = remaining if node is nodes[-1] else remaining / 2
+                has_next = node is not nodes[-1] or (round_number == 0 and self._may_retry_behind(node))
+                share = remaining / 2 if has_next else remaining
                 outcome = yield from self._try_node(node, min(self._settings.attempt_timeout * 2**round_number, share))
                 if isinstance(outcome, Reply) and outcome.status == 200:
                     self._nodes.record_success(node)
@@ -101,8 +104,12 @@ class RetryingRequest:
             raise _outcome_unknown(reported)
         raise reported
 
+    def _may_retry_behind(self, node: Endpoint) -> bool:
+        """Returns whether a further round may reach another node through the same URL."""
+        return self._settings.retries > 0 and (self._settings.load_balanced or self._addresses.may_have_several(node))
+
     def _try_node(self, node: Endpoint, timeout: float) -> Steps[Outcome]:
-        has_alternative = len(self._nodes) > 1 or self._settings.load_balanced
+        has_alternative = len(self._nodes) > 1 or self._settings.load_balanced or self._may_retry_behind(node)
         if (
             self._uses_whole_timeout
             and has_alternative
@@ -118,7 +125,10 @@ class RetryingRequest:
         # The node may just have closed a keep-alive connection. If it accepts a new one immediately, it has not
         # restarted, and still knows the idempotency key. A later retry would lack that assurance.
         self._may_be_applied = self._call.effect is not Effect.READ
-        return (yield from _send(self._attempt(node, timeout, needs_new_connection=True)))
+        resend = self._attempt(node, timeout, needs_new_connection=True)
+        if isinstance(outcome, Failure) and not self._is_idempotent:
+            resend.required_address = outcome.address
+        return (yield from _send(resend))
 
     def _check_liveness(self, node: Endpoint, timeout: float) -> Steps[Failure | None]:
         """Detects a hanging node while the request can still go elsewhere."""

@@ -27,6 +27,7 @@ class Attempt:
     connect_deadline: float
     deadline: float
     needs_new_connection: bool
+    required_address: str | None = None
 
 
 @dataclass(frozen=True)
@@ -51,6 +52,8 @@ class FailureKind(enum.Enum):
 class Failure:
     kind: FailureKind
     detail: str
+    # The IP address that may have received the request.
+    address: str | None = None
 
 
 Outcome: TypeAlias = Reply | Failure

@@ -1,16 +1,23 @@
 import dns from "node:dns";
-import type { LookupFunction } from "node:net";
+import { isIP, type LookupFunction } from "node:net";
 
 /** Resolves a host name, and puts the addresses that failed last. Node.js only skips those that do not connect. */
 export class Addresses {
   /** The most recent failure is last. */
   #failed: string[] = [];
+  mayBeSeveral: boolean;
+
+  constructor({ hostname }: URL) {
+    // A URL has its IPv6 address in brackets.
+    this.mayBeSeveral = !isIP(hostname) && !hostname.startsWith("[");
+  }
 
   /** Returns the `lookup` option for a socket, which reports the address that the socket tries first. */
   lookup(onResolved: (address: string | undefined) => void): LookupFunction {
     return (host, options, callback) => {
       dns.lookup(host, { ...options, all: true }, (error, resolved) => {
         if (error) return callback(error, []);
+        this.mayBeSeveral = resolved.length > 1;
         this.#failed = this.#failed.filter((failed) => resolved.some(({ address }) => address === failed));
         const ordered = resolved.toSorted((a, b) => this.#failed.indexOf(a.address) - this.#failed.indexOf(b.address));
         const [first] = ordered;

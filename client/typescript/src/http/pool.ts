@@ -7,7 +7,7 @@ const SWEEP_INTERVAL_MS = 5_000;
 
 /** The connections to one URL. Requests beyond the limit wait in order of arrival. */
 export class Pool implements ConnectionOwner {
-  readonly addresses = new Addresses();
+  readonly addresses: Addresses;
   readonly #url: URL;
   readonly #config: Config;
   readonly #open = new Set<Connection>();
@@ -17,6 +17,7 @@ export class Pool implements ConnectionOwner {
   #sweeper: NodeJS.Timeout | undefined;
 
   constructor(url: URL, config: Config) {
+    this.addresses = new Addresses(url);
     this.#url = url;
     this.#config = config;
   }
