@@ -150,6 +150,18 @@ for (const [region, during] of [
   });
 }
 
+test("a double click that cannot rule out a logout leaves the user able to log in", async (t) => {
+  const site = await startShop(t);
+  const { user, browser, copy, first, second } = await doubleClick(site);
+  await partitioned(async () => {
+    await first(copyFields);
+    await second(copyFields);
+    assert.deepEqual([await userOf(browser, site.eu), await userOf(copy, site.eu)], [user, null]);
+    await copy.visit(site.eu, (request) => logIn(request, user));
+    assert.equal(await userOf(copy, site.eu), user);
+  });
+});
+
 test("a double click evicts no session", async (t) => {
   await allowOneSession(t);
   const site = await startShop(t);
