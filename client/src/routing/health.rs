@@ -14,6 +14,16 @@ const FAILED_NODE_COOLDOWN_MAX_MS: u64 = 10_000;
 pub(crate) struct NodeHealth {
     consecutive_failures: AtomicU32,
     cooldown_until_ms: AtomicU64,
+    trials_in_flight: AtomicU32,
+}
+
+/// A request that finds out whether a failed node has recovered.
+pub(crate) struct Trial<'h>(&'h NodeHealth);
+
+impl Drop for Trial<'_> {
+    fn drop(&mut self) {
+        self.0.trials_in_flight.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl NodeHealth {
@@ -25,7 +35,17 @@ impl NodeHealth {
     pub(crate) fn routing_penalty(&self, can_retry_elsewhere: bool, now: impl FnOnce() -> Duration) -> u32 {
         let is_eligible =
             if can_retry_elsewhere { self.is_out_of_cooldown(now) } else { self.has_no_recent_failure(now) };
-        if is_eligible { 0 } else { self.consecutive_failures.load(Ordering::Relaxed).max(1) }
+        let is_on_trial = self.trials_in_flight.load(Ordering::Relaxed) > 0;
+        if is_eligible && !is_on_trial { 0 } else { self.consecutive_failures.load(Ordering::Relaxed) }
+    }
+
+    /// If the node has failed, keeps other requests away while this one is in flight. A node that is still frozen
+    /// then delays one request per cooldown.
+    pub(crate) fn start_trial(&self) -> Option<Trial<'_>> {
+        (self.consecutive_failures.load(Ordering::Relaxed) > 0).then(|| {
+            self.trials_in_flight.fetch_add(1, Ordering::Relaxed);
+            Trial(self)
+        })
     }
 
     /// Returns true if the client may use the node, because it has not failed or its cooldown after a failure

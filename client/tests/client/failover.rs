@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use sojourn_client::{Changes, Client, Environment, Error, SessionId};
 use sojourn_proto::session::v1::pipeline_call::Call;
 
@@ -90,6 +91,20 @@ async fn read_fails_over_from_unresponsive_node() {
     cluster.set_behavior("eu-1", Behavior::Unresponsive);
     assert!(client.get("shop", &id).await.is_ok());
     assert!(!cluster.received_requests("eu-2").is_empty());
+}
+
+#[tokio::test]
+async fn one_request_at_a_time_tries_a_failed_node() {
+    let (cluster, client, id) = start().await;
+    let reads = || cluster.received_requests("eu-1").iter().filter(|it| matches!(it, Call::Get(_))).count();
+    let read_concurrently = || try_join_all((0..10).map(|_| client.get("shop", &id).into_future()));
+    cluster.set_behavior("eu-1", Behavior::Unresponsive);
+    read_concurrently().await.unwrap();
+    let before = reads();
+    while reads() == before {
+        read_concurrently().await.unwrap();
+    }
+    assert!(reads() < before + 10, "all reads waited for the frozen node");
 }
 
 #[tokio::test]

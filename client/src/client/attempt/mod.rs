@@ -181,6 +181,7 @@ impl ClientInner {
                 "no stream to the node is available",
             )));
         };
+        let _trial = node.health.start_trial();
         let responses_before = pipeline.received_response_count();
         let (attempt_deadline, timeout_ms) = self.attempt_deadline_and_timeout(settings);
         let failure = match pipeline
