@@ -256,8 +256,11 @@ async fn daily_pass_spares_shards_whose_key_is_not_restored_yet() {
 #[tokio::test]
 async fn daily_pass_finishes_on_the_same_day_if_writes_time_out() {
     let (_cluster, node, mut redis, clock) = start_node_with_clock().await;
-    add_500_members(&mut redis, "expiring", "old").await;
-    assert_eq!(redis.run_inline("EXPIRE expiring 60").await, "1");
+    // A failure skips only the rest of its partition, so some of the shards must share one.
+    for key in ["a", "b", "c", "d", "e", "f", "g", "h"] {
+        add_500_members(&mut redis, key, "old").await;
+        assert_eq!(redis.run_inline(&format!("EXPIRE {key} 60")).await, "1");
+    }
     clock.advance_days(1);
     for _hour in 0..23 {
         // Each jump exceeds the deadline of the write in flight.
