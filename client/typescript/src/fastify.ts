@@ -3,11 +3,14 @@ import { ConflictError, SessionEndedError, SessionRotatedError } from "./errors.
 import { leaveCookie, pendingGuard, watchReplies } from "./fastify/cookie-guard.js";
 import {
   generationOf,
+  isRotatedId,
   LOGIN_GENERATION_FIELD,
   METADATA_FIELD,
   staleGenerationError,
   toSnapshot,
 } from "./fastify/generation.js";
+import { ExpectedWrites } from "./fastify/outer-store.js";
+import { originalOf } from "./fastify/plugin.js";
 import { Visit } from "./fastify/visit.js";
 import { ignoreEnded, wasJustRenewed } from "./renewal.js";
 import { requestScope } from "./request-scope.js";
@@ -33,6 +36,7 @@ const lastSaved = new WeakMap<object, Stored>();
 /** A store for @fastify/session. It writes only the fields that a request has changed. */
 export class SojournStore {
   readonly #repository: Repository;
+  readonly #writes = new ExpectedWrites();
   /**
    * The ID in the request's cookie, if only an unreachable region can have its session. The plugin then generates
    * another ID, and passes the store nothing that connects the two.
@@ -59,7 +63,7 @@ export class SojournStore {
       if (loginGeneration !== undefined && loginGeneration !== generationOf(id, stored.snapshot))
         return callback(null, null);
       // A reload continues the request's visit.
-      const visit = this.#visitOf(id) ?? new Visit(this.#repository, this, stored);
+      const visit = this.#visitOf(id) ?? new Visit(this.#repository, this.#writes, stored);
       const session = {
         regenerate: visit.createRegenerate(stored),
         ...data,
@@ -104,7 +108,7 @@ export class SojournStore {
 
   #visitOf(id: string): Visit | undefined {
     const scope = requestScope.getStore();
-    return scope instanceof Visit && scope.store === this && scope.resolveOwnId(id) ? scope : undefined;
+    return scope instanceof Visit && scope.writes === this.#writes && scope.resolveOwnId(id) ? scope : undefined;
   }
 
   async #endUnresolved(): Promise<void> {
@@ -125,7 +129,10 @@ export class SojournStore {
   }
 
   async #set(id: string, data: SessionData): Promise<void> {
-    let loaded = baselineOf(id, data);
+    const write = this.#writes.find(id);
+    if (write) return write(data);
+    // Only a rotation creates such an ID.
+    let loaded = baselineOf(id, data) ?? (isRotatedId(id) ? await this.#repository.load(id) : undefined);
     const current = toSnapshot(id, data, loaded, this.#repository.settings.user);
     // A new session replaces the cookie, so no later logout could name the unresolved one.
     if (!loaded) await this.#endUnresolved().catch(ignoreUnresolved);
@@ -154,12 +161,12 @@ export class SojournStore {
 }
 
 function noteSaved(data: SessionData, stored: Stored): void {
-  lastSaved.set(data, stored);
+  lastSaved.set(originalOf(data), stored);
   (data[BASELINE_FIELD] as Baseline | undefined)?.().visit.noteSaved(stored);
 }
 
 /** Applications copy fields into a regenerated session, and with them the baseline of the earlier one. */
 function baselineOf(id: string, data: SessionData): Stored | undefined {
-  const stored = lastSaved.get(data) ?? (data[BASELINE_FIELD] as Baseline | undefined)?.().stored;
+  const stored = lastSaved.get(originalOf(data)) ?? (data[BASELINE_FIELD] as Baseline | undefined)?.().stored;
   return stored?.id === id ? stored : undefined;
 }

@@ -1,22 +1,39 @@
 // The store for @fastify/session, whose interface changed in version 11.2.
 // In 11.1.3, the plugin's `regenerate` destroys the old session, and in 11.1.1 it does not.
 import assert from "node:assert/strict";
+import { AsyncResource } from "node:async_hooks";
 import { test } from "node:test";
 import cookie from "@fastify/cookie";
 import current from "@fastify/session";
 import fastify from "fastify";
 import earlier from "fastify-session-11.1";
 import patched from "fastify-session-11.1.3";
+import { InvalidRequestError } from "sojourn-client";
 import { SojournStore } from "sojourn-client/fastify";
 import { allowOneSession, LOGOUTS, shop } from "./logouts.mjs";
 import { fastifyRedisStore } from "./redis.mjs";
 import { Browser, browserWith, handlers } from "./site.mjs";
 import { eu, partitioned, replicasAgree, uniqueName, us } from "./support.mjs";
 
-function start(t, plugin, client, options = {}) {
+/** Forwards copies of the sessions, and loses the async context of writes, as a wrapper with a queue does. */
+function wrap(inner, mapId = (id) => id) {
+  const queue = new AsyncResource("queue");
+  const later = (action) => queue.runInAsyncScope(setImmediate, null, action);
+  const copy = (session) => ({ ...session, redacted: undefined });
+  return {
+    get: (id, done) => inner.get(mapId(id), (error, session) => done(error, session && { ...session })),
+    set: (id, session, done) => later(() => inner.set(mapId(id), copy(session), done)),
+    compareAndSet: (id, generation, session, done) =>
+      later(() => inner.compareAndSet(mapId(id), generation, copy(session), done)),
+    destroy: (id, done) => inner.destroy(mapId(id), done),
+  };
+}
+
+function start(t, { plugin, isWrapped }, client, options = {}) {
+  const store = new SojournStore({ client });
   const app = fastify({ forceCloseConnections: true }).register(cookie);
   app.register(plugin, {
-    store: new SojournStore({ client }),
+    store: isWrapped ? wrap(store) : store,
     secret: "s".repeat(32),
     cookie: { secure: false, maxAge: 3_600_000 },
     ...options,
@@ -61,9 +78,15 @@ async function doubleClick(urls, during) {
   return Promise.all(clicks.map(count));
 }
 
-for (const [version, plugin] of Object.entries({ "11.1.1": earlier, "11.1.3": patched, 11.2: current })) {
+const PLUGINS = Object.entries({ "11.1.1": earlier, "11.1.3": patched, 11.2: current });
+const SETUPS = PLUGINS.flatMap(([version, plugin]) => [
+  [version, { plugin }],
+  [`${version}, wrapped`, { plugin, isWrapped: true }],
+]);
+
+for (const [version, setup] of SETUPS) {
   test(`${version}: logins, parallel writes and global logout`, async (t) => {
-    const url = await start(t, plugin, eu);
+    const url = await start(t, setup, eu);
     const user = uniqueName();
     const browser = await browserWith(url, { cart: 1, dropped: 1 });
     const fixed = browser.clone();
@@ -78,7 +101,7 @@ for (const [version, plugin] of Object.entries({ "11.1.1": earlier, "11.1.3": pa
   });
 
   test(`${version}: a stale save undoes no logout, and does not reach the next user`, async (t) => {
-    const url = await start(t, plugin, eu);
+    const url = await start(t, setup, eu);
     for (const [handler, expected] of [
       [({ session }) => session.destroy(), {}],
       [({ session }) => void delete session.user, {}],
@@ -93,9 +116,9 @@ for (const [version, plugin] of Object.entries({ "11.1.1": earlier, "11.1.3": pa
   });
 
   test(`${version}: both cookies of a double click work`, async (t) => {
-    const control = await start(t, plugin, eu, { store: await fastifyRedisStore(t) });
-    assert.deepEqual(await doubleClick([control, control], connected), Array(3).fill(plugin === current ? 1 : 2));
-    const [here, there] = [await start(t, plugin, eu), await start(t, plugin, us)];
+    const control = await start(t, setup, eu, { store: await fastifyRedisStore(t) });
+    assert.deepEqual(await doubleClick([control, control], connected), Array(3).fill(setup.plugin === current ? 1 : 2));
+    const [here, there] = [await start(t, setup, eu), await start(t, setup, us)];
     const counts = [];
     for (const [url, during] of [
       [here, connected],
@@ -108,7 +131,7 @@ for (const [version, plugin] of Object.entries({ "11.1.1": earlier, "11.1.3": pa
   });
 
   test(`${version}: a request that overlaps a regenerate leaves the new cookie`, async (t) => {
-    const url = await start(t, plugin, eu);
+    const url = await start(t, setup, eu);
     const browser = await browserWith(url, { cart: 1 });
     for (const fields of [{}, {}, { late: 1 }]) {
       const finish = await browser.begin(url);
@@ -125,7 +148,7 @@ for (const [version, plugin] of Object.entries({ "11.1.1": earlier, "11.1.3": pa
   });
 
   test(`${version}: logouts find the user where @fastify/passport stores it`, async (t) => {
-    const url = await start(t, plugin, eu);
+    const url = await start(t, setup, eu);
     const user = uniqueName();
     for (const passport of [user, { id: user }, { user }]) {
       const browser = await browserWith(url, { passport });
@@ -136,7 +159,7 @@ for (const [version, plugin] of Object.entries({ "11.1.1": earlier, "11.1.3": pa
 
   test(`${version}: at the session limit, a double click leaves the first cookie`, async (t) => {
     await allowOneSession(t);
-    const url = await start(t, plugin, shop.eu);
+    const url = await start(t, setup, shop.eu);
     const user = uniqueName();
     const browser = await browserWith(url, { user });
     for (const resume of [await browser.pause(url), await browser.pause(url)]) await resume(logIn(user));
@@ -146,7 +169,7 @@ for (const [version, plugin] of Object.entries({ "11.1.1": earlier, "11.1.3": pa
   test(`${version}: no renewal escapes a concurrent logout`, async (t) => {
     const escaped = [];
     for (const [region, during] of Object.entries({ eu: connected, us: partitioned })) {
-      const url = await start(t, plugin, shop[region]);
+      const url = await start(t, setup, shop[region]);
       const races = [];
       // These two would also end the other cases' sessions.
       for (const [name, end] of LOGOUTS.filter(([name]) => !["namespace logout", "eviction"].includes(name))) {
@@ -170,7 +193,7 @@ for (const [version, plugin] of Object.entries({ "11.1.1": earlier, "11.1.3": pa
   });
 
   test(`${version}: a logout under the old ID ends both logins of a double click`, async (t) => {
-    const url = await start(t, plugin, eu);
+    const url = await start(t, setup, eu);
     for (const logOut of [
       (it) => it.session.destroy(),
       (it) => void delete it.session.user,
@@ -187,7 +210,7 @@ for (const [version, plugin] of Object.entries({ "11.1.1": earlier, "11.1.3": pa
   });
 
   test(`${version}: the other devices are logged out even if the caller cannot be kept`, async (t) => {
-    const url = await start(t, plugin, eu);
+    const url = await start(t, setup, eu);
     const user = uniqueName();
     for (const interfere of [logIn(user), (it) => it.session.destroy(), (it) => void delete it.session.user]) {
       const [browser, device] = [await browserWith(url, { user }), await browserWith(url, { user })];
@@ -200,7 +223,7 @@ for (const [version, plugin] of Object.entries({ "11.1.1": earlier, "11.1.3": pa
   });
 
   test(`${version}: a request can combine regenerate with its other calls`, async (t) => {
-    const url = await start(t, plugin, eu, { saveUninitialized: false, rolling: false });
+    const url = await start(t, setup, eu, { saveUninitialized: false, rolling: false });
     const steps = {
       regenerate: ({ session }) => new Promise((resolve) => session.regenerate(resolve)).then(assert.ifError),
       keepFields,
@@ -248,19 +271,8 @@ for (const [version, plugin] of Object.entries({ "11.1.1": earlier, "11.1.3": pa
     }
   });
 
-  test(`${version}: behind a wrapper, the plugin's own regenerate works`, async (t) => {
-    const inner = new SojournStore({ client: eu });
-    const store = new Proxy({}, { get: (_, method) => inner[method]?.bind(inner) });
-    const [wrapped, direct] = [await start(t, plugin, eu, { store }), await start(t, plugin, eu)];
-    const browser = await browserWith(wrapped, { cart: 1 });
-    for (const url of [wrapped, wrapped, direct, wrapped]) {
-      await browser.visit(url, logIn("ada"));
-      assert.deepEqual(await read(browser, direct), { user: "ada", cart: 1 });
-    }
-  });
-
   test(`${version}: a copy that regenerates across a partition gains no login, and escapes no logout`, async (t) => {
-    const site = { eu: await start(t, plugin, eu), us: await start(t, plugin, us) };
+    const site = { eu: await start(t, setup, eu), us: await start(t, setup, us) };
     const keepUser =
       () =>
       ({ session }) =>
@@ -294,8 +306,57 @@ for (const [version, plugin] of Object.entries({ "11.1.1": earlier, "11.1.3": pa
   });
 }
 
+for (const [version, plugin] of PLUGINS) {
+  test(`${version}: a wrapper sees and can change every write of a renewal`, async (t) => {
+    const [inner, mirror] = [wrap(new SojournStore({ client: eu })), new plugin.MemoryStore()];
+    const store = { get: inner.get };
+    for (const method of ["set", "compareAndSet", "destroy"]) {
+      store[method] = (...args) => {
+        const done = args.pop();
+        const serialized = JSON.parse(JSON.stringify(args));
+        mirror[method](...serialized, () => inner[method](...serialized, done));
+      };
+    }
+    const urls = await Promise.all([{ store }, {}, { store: mirror }].map((it) => start(t, { plugin }, eu, it)));
+    const browser = await browserWith(urls[0], { cart: 1 });
+    for (const handler of [logIn("ada"), logIn("ada"), ({ session }) => session.regenerate(["user", "redacted"])]) {
+      const copy = browser.clone();
+      await browser.visit(urls[0], (request) => {
+        request.session.redacted = 1;
+        return handler(request);
+      });
+      assert.equal((await read(browser, urls[1])).redacted, undefined);
+      for (const url of urls) assert.deepEqual([await userOf(browser, url), await read(copy, url)], ["ada", {}]);
+    }
+  });
+
+  test(`${version}: at nodes without login proofs, a renewal follows only its request's own logout`, async (t) => {
+    const unknown = new InvalidRequestError({ code: "unimplemented", reason: "", message: "" });
+    t.mock.method(eu, "issueLoginProof", () => Promise.reject(unknown));
+    const url = await start(t, { plugin }, eu);
+    const user = uniqueName();
+    const browser = await browserWith(url, { user });
+    await browser.visit(url, (request) => eu.endAllSessions(user).then(() => logIn(user)(request)));
+    assert.equal(await userOf(browser, url), user);
+    const resume = await browser.pause(url, ({ session }) => session.regenerate());
+    await eu.endAllSessions(user);
+    await resume(({ session }) => session.set("user", user));
+    assert.equal(await userOf(browser, url), undefined);
+  });
+}
+
+test("behind a wrapper that changes IDs, regenerate is a new login, and warns once", async (t) => {
+  const warn = t.mock.method(process, "emitWarning", () => {});
+  const store = wrap(new SojournStore({ client: eu }), (id) => `tenant-${id}`);
+  const url = await start(t, { plugin: patched }, eu, { store });
+  const browser = await browserWith(url, { cart: 1 });
+  for (const user of ["ada", "ada"]) await browser.visit(url, logIn(user));
+  assert.deepEqual(await read(browser, url), { user: "ada", cart: 1 });
+  assert.equal(warn.mock.calls.map((it) => it.arguments[1]).join(), "SojournWarning");
+});
+
 test("during a partition, an unknown cookie can log in and out, and a regenerate gains no login", async (t) => {
-  const site = { eu: await start(t, current, eu), us: await start(t, current, us) };
+  const site = { eu: await start(t, { plugin: current }, eu), us: await start(t, { plugin: current }, us) };
   const browser = await browserWith(site.eu, { cart: 1 });
   const copy = browser.clone();
   const ended = [];

@@ -2,7 +2,7 @@
 // given the browser a new one. It passes a store no reply, but Fastify publishes each one before it runs the handler.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { channel } from "node:diagnostics_channel";
-import { isCookieOf, type PluginSession, requestOf } from "./plugin.js";
+import { isCookieOf, originalOf, type PluginSession, requestOf } from "./plugin.js";
 
 type CookieWriter = (name: string, ...rest: unknown[]) => unknown;
 
@@ -30,7 +30,7 @@ export function watchReplies(): void {
 /** Keeps the response from writing the session cookie, unless the request gets another session. */
 export function leaveCookie(id: string, session: object): void {
   const exchange = exchanges.get(requestOf(session as PluginSession));
-  if (exchange) applyGuard(exchange, { id, appliesTo: (current) => current === session });
+  if (exchange) applyGuard(exchange, { id, appliesTo: (current) => current === originalOf(session) });
 }
 
 function onHandlerStart(message: unknown): void {

@@ -8,13 +8,20 @@ export const METADATA_FIELD = "__fastifySessionMetadata";
 /** The generation that the login was granted to. Another region's concurrent generation must not inherit the login. */
 export const LOGIN_GENERATION_FIELD = "__sojournLoginGeneration";
 
+export const isRotatedId = (id: string): boolean => id.includes("~");
+
+const generationIn = (metadata: unknown): string | undefined => (metadata as { generation?: string })?.generation;
+
 export function generationOf(id: string, snapshot: Snapshot): string {
-  return (snapshot.field(METADATA_FIELD) as { generation?: string } | undefined)?.generation ?? id;
+  return generationIn(snapshot.field(METADATA_FIELD)) ?? id;
 }
 
 export function toSnapshot(id: string, data: SessionData, loaded: Stored | undefined, user: UserSelector): Snapshot {
   // Adding the default generation would look like a renewal, and discard concurrent writes.
-  const isImplicit = data.sessionId === id && loaded && !loaded.snapshot.field(METADATA_FIELD);
+  const isImplicit =
+    (data.sessionId ?? generationIn(data[METADATA_FIELD]) ?? id) === id &&
+    loaded &&
+    !loaded.snapshot.field(METADATA_FIELD);
   return isImplicit ? toImplicitSnapshot(id, data, user) : bindLogin(id, data, user);
 }
 
@@ -22,7 +29,7 @@ export function toSnapshot(id: string, data: SessionData, loaded: Stored | undef
 export function toImplicitSnapshot(id: string, data: SessionData, user: UserSelector): Snapshot {
   const fields = { ...data, [METADATA_FIELD]: undefined };
   // After a double click, two rotated IDs can share a record, which must then name neither.
-  return id.includes("~") ? new Snapshot(fields) : bindLogin(id, fields, user);
+  return isRotatedId(id) ? new Snapshot(fields) : bindLogin(id, fields, user);
 }
 
 function bindLogin(id: string, data: SessionData, user: UserSelector): Snapshot {

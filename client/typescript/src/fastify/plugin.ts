@@ -29,13 +29,22 @@ function keyOf(session: object, name: string): symbol {
 }
 
 /** Returns the store that the session saves to, or `undefined` if its private state is not as expected. */
-export function storeOf(session: PluginSession): unknown {
+export function storeOf(session: PluginSession): PluginStore | undefined {
   const names = session.sessionStoreId ? [...REQUIRED_STATE, "sessionStoreId"] : REQUIRED_STATE;
-  return names.every((name) => keyOf(session, name) in session) ? session[keyOf(session, "sessionStore")] : undefined;
+  const isKnown = names.every((name) => keyOf(session, name) in session);
+  return isKnown ? (session[keyOf(session, "sessionStore")] as PluginStore) : undefined;
 }
 
 export function requestOf(session: PluginSession): { session: PluginSession } {
   return session[keyOf(session, "request")] as { session: PluginSession };
+}
+
+/** Returns the request's session if `session` is a wrapper's shallow copy of it, and otherwise `session`. */
+export function originalOf(session: object): PluginSession {
+  const copy = session as PluginSession;
+  const current = requestOf(copy)?.session;
+  // Each session that the plugin constructs has its own cookie object.
+  return current && current.cookie === copy.cookie ? current : copy;
 }
 
 /** Whether a cookie's value names this session. Since 11.2, the ID can be part of an encoded array. */
@@ -47,6 +56,18 @@ export function isCookieOf(id: string, value: string): boolean {
 /** Calls the plugin's method, even if the session overrides it. */
 export function callPlugin(session: PluginSession, method: string, ...args: unknown[]): unknown {
   return Object.getPrototypeOf(session)[method].apply(session, args);
+}
+
+let hasWarned = false;
+
+/** Runs the plugin's own `regenerate`, which reaches the store as a logout and a new login. */
+export function regenerateWithoutRenewal(session: PluginSession, args: unknown[]): unknown {
+  const message =
+    "regenerate() starts a new login, which a concurrent logout does not end. " +
+    "Use @fastify/session 11, and no store wrapper that changes session IDs.";
+  if (!hasWarned) process.emitWarning(message, "SojournWarning");
+  hasWarned = true;
+  return callPlugin(session, "regenerate", ...args);
 }
 
 /** Gives the request a new session that has the fields in `keys`, and returns it. Nothing is stored. */

@@ -1,6 +1,6 @@
 import { randomBytes } from "node:crypto";
 import { ignoreEnded } from "../renewal.js";
-import type { RequestScope } from "../request-scope.js";
+import { type RequestScope, requestScope } from "../request-scope.js";
 import { type Callback, notify, withHttpStatus } from "../store/callbacks.js";
 import { OperationQueue } from "../store/queue.js";
 import { ignoreUnresolved, type Repository } from "../store/repository.js";
@@ -9,40 +9,63 @@ import { peekUser, type Snapshot } from "../store/snapshot.js";
 import type { Renewal, Stored } from "../store/stored.js";
 import { TrackedSession } from "../store/tracked-session.js";
 import { staleGenerationError, toImplicitSnapshot } from "./generation.js";
-import { callPlugin, generate, type PluginSession, type PluginStore, redirect, requestOf, storeOf } from "./plugin.js";
+import { completion, copyOf, type ExpectedWrites } from "./outer-store.js";
+import {
+  callPlugin,
+  generate,
+  type PluginSession,
+  type PluginStore,
+  redirect,
+  regenerateWithoutRenewal,
+  requestOf,
+  storeOf,
+} from "./plugin.js";
 
 const generateId = (): string => randomBytes(24).toString("base64url");
 
-/** One request's use of a loaded session. It renews the session as in Express, and is then the new session's store. */
-export class Visit implements RequestScope, PluginStore {
+/** The session from a `regenerate`. */
+interface Regenerated {
+  session: PluginSession;
+  /** Its fields at that time. */
+  initial: PluginSession;
+  outer: PluginStore;
+}
+
+/** One request's use of a loaded session. It renews the session as in Express. */
+export class Visit implements RequestScope {
   readonly #queue = new OperationQueue();
   readonly #loaded: TrackedSession;
   #tracked: TrackedSession;
+  /** The loaded session, and those that a `regenerate` has replaced. */
+  readonly #byId = new Map<string, TrackedSession>();
   #request: object | undefined;
-  /** The session from the last `regenerate`, and its fields at that time. */
-  #regenerated: { session: PluginSession; initial: Snapshot } | undefined;
+  #regenerated: Regenerated | undefined;
 
   constructor(
     readonly repository: Repository,
-    readonly store: PluginStore,
+    readonly writes: ExpectedWrites,
     stored: Stored,
   ) {
     this.#loaded = new TrackedSession(repository, stored.id, false, undefined);
     this.#loaded.stored = stored;
     this.#tracked = this.#loaded;
+    this.#byId.set(stored.id, this.#loaded);
   }
 
   /** Returns a replacement for the `regenerate` method of a session, which may have been loaded from `stored`. */
   createRegenerate(stored?: Stored): (...args: unknown[]) => unknown {
     const visit = this;
     return function (this: PluginSession, ...args) {
-      // An application's wrapper around the store must see every write.
-      if (![visit, visit.store].includes(storeOf(this) as PluginStore)) return callPlugin(this, "regenerate", ...args);
+      const store = storeOf(this);
+      // Sojourn chooses a renewed ID, which a wrapper that changes IDs could not map back to a cookie.
+      if (!store || (stored && stored.id !== (this.sessionStoreId ?? this.sessionId))) {
+        return regenerateWithoutRenewal(this, args);
+      }
       visit.#request ??= requestOf(this);
       // A request can inherit another one's async context, but must never share its new ID.
       const own =
-        stored && visit.#request !== requestOf(this) ? new Visit(visit.repository, visit.store, stored) : visit;
-      const done = own.#regenerate(this, args.find(Array.isArray));
+        stored && visit.#request !== requestOf(this) ? new Visit(visit.repository, visit.writes, stored) : visit;
+      const done = own.#regenerate(this, own.#regenerated?.outer ?? store, args.find(Array.isArray));
       const callback = args.find((arg) => typeof arg === "function") as Callback | undefined;
       return callback ? notify(done, callback) : done.catch((error) => Promise.reject(withHttpStatus(error)));
     };
@@ -55,7 +78,7 @@ export class Visit implements RequestScope, PluginStore {
   resolveOwnId(id: string): string | undefined {
     const currentId = this.#regenerated?.session.sessionId ?? this.#loaded.id;
     // With other stores, `sessionStoreId` outlasts `regenerate`, so applications may have read it earlier.
-    return id === currentId || id === this.#loaded.id ? currentId : undefined;
+    return id === currentId || this.#byId.has(id) ? currentId : undefined;
   }
 
   async observeLogout<Result>(principal: string | undefined, send: () => Promise<Result>): Promise<Result> {
@@ -69,39 +92,24 @@ export class Visit implements RequestScope, PluginStore {
     return result;
   }
 
-  get(_id: string, callback: Callback<unknown>): void {
-    // This is a reload, which expects that `regenerate` has saved the session.
-    const saving = this.#queue.add(async () => {
-      if (this.#tracked.renewal && this.#regenerated) await this.#save(this.#regenerated.initial);
-    });
-    notify(saving, (error) => (error ? callback(error) : this.store.get(this.#tracked.id, callback)));
-  }
-
-  set(id: string, session: object, callback: Callback): void {
-    if (session !== this.#regenerated?.session) this.store.set(id, session, callback);
-    else notify(this.#saveSession(this.#regenerated.session), callback);
-  }
-
-  compareAndSet(id: string, generation: string, session: object, callback: Callback): void {
-    if (session !== this.#regenerated?.session) this.store.compareAndSet(id, generation, session, callback);
-    else notify(this.#saveSession(this.#regenerated.session), callback);
-  }
-
   destroy(id: string, callback: Callback = () => {}): void {
     // Applications destroy the old ID after `regenerate`, which is no logout.
-    const end = (): Promise<void> => (id === this.#loaded.id ? this.#loaded : this.#tracked).end("logout");
+    const end = (): Promise<void> => (this.#byId.get(id) ?? this.#tracked).end("logout");
     notify(this.#queue.add(end), callback);
   }
 
-  async #regenerate(old: PluginSession, keys: unknown): Promise<void> {
+  async #regenerate(old: PluginSession, outer: PluginStore, keys: unknown): Promise<void> {
     const { recentProof, settings } = this.repository;
     await recentProof.refresh(settings.client);
-    // At such nodes, a global logout keeps all IDs of a record, and so a copy's concurrent rotation too.
-    if (recentProof.isUnsupported && !this.#regenerated) await callPlugin(old, "regenerate", keys);
-    else await this.#queue.add(() => this.#replaceSession(old, keys));
+    const replaced = this.#tracked;
+    await this.#queue.add(() => this.#replaceSession(old, outer, keys));
+    if (!replaced.isRetired) return;
+    // The ID is already invalid, so this only informs a wrapper.
+    this.#byId.set(replaced.id, replaced);
+    await completion((done) => this.#destroyThrough(outer, replaced.id, done));
   }
 
-  async #replaceSession(old: PluginSession, keys: unknown): Promise<void> {
+  async #replaceSession(old: PluginSession, outer: PluginStore, keys: unknown): Promise<void> {
     const { settings } = this.repository;
     // No browser has the ID of an unsaved renewal, so it can stay.
     const renewal = this.#tracked.renewal ?? (await this.#invalidateId(old));
@@ -118,14 +126,38 @@ export class Visit implements RequestScope, PluginStore {
     const hasCookie = (): boolean => !this.#tracked.renewal || !!renewal?.save || user() !== renewal?.principal;
     // Only a save completes the renewal, so the plugin must not skip it.
     const isModified = (): unknown => !!this.#tracked.renewal || callPlugin(session, "isModified");
-    redirect(session, this, currentId, () => (hasCookie() ? this.#idFor(user()) : undefined));
+    redirect(session, this.#storeFor(outer), currentId, () => (hasCookie() ? this.#idFor(user()) : undefined));
     Object.defineProperties(session, {
       regenerate: { value: this.createRegenerate(), writable: true },
       isModified: { value: isModified, writable: true },
     });
-    const initial = this.#snapshot(session);
-    this.#regenerated = { session, initial };
-    if (!renewal || user() !== undefined) await this.#save(initial);
+    const initial = copyOf(session);
+    this.#regenerated = { session, initial, outer };
+    if (!renewal || user() !== undefined) await this.#saveThrough(outer, initial);
+  }
+
+  /** Returns the store of a regenerated session, and of those that are reloaded from it. */
+  #storeFor(outer: PluginStore): PluginStore {
+    const saveOr = (session: object, callback: Callback, forward: () => void): void =>
+      session === this.#regenerated?.session ? notify(this.#saveRegenerated(this.#regenerated), callback) : forward();
+    return {
+      get: (_, callback) => {
+        // This is a reload, which expects that `regenerate` has saved the session.
+        const saving = this.#queue.add(async () => {
+          if (this.#tracked.renewal && this.#regenerated) await this.#saveThrough(outer, this.#regenerated.initial);
+        });
+        notify(saving, (error) => (error ? callback(error) : outer.get(this.#tracked.id, callback)));
+      },
+      set: (id, session, callback) => saveOr(session, callback, () => outer.set(id, session, callback)),
+      compareAndSet: (id, generation, session, callback) =>
+        saveOr(session, callback, () => outer.compareAndSet(id, generation, session, callback)),
+      destroy: (id, callback) =>
+        this.destroy(id, (error) => (error ? callback(error) : this.#destroyThrough(outer, id, callback))),
+    };
+  }
+
+  #destroyThrough(outer: PluginStore, id: string, callback: Callback): void {
+    requestScope.run(this, () => outer.destroy(id, callback));
   }
 
   /** Returns the renewal, if a user was logged in. */
@@ -152,15 +184,21 @@ export class Visit implements RequestScope, PluginStore {
     this.#tracked.renewal = renewal;
   }
 
-  #snapshot(session: PluginSession): Snapshot {
-    const { user } = this.repository.settings;
-    return toImplicitSnapshot(this.#idFor(peekUser(session, user)), session, user);
+  async #saveRegenerated({ session, outer }: Regenerated): Promise<void> {
+    const current = copyOf(session);
+    const isSaved = await this.#queue.add(() => this.#saveThrough(outer, current));
+    if (!isSaved && session.sessionStoreId) throw staleGenerationError();
   }
 
-  async #saveSession(session: PluginSession): Promise<void> {
-    const current = this.#snapshot(session);
-    const saved = await this.#queue.add(() => this.#save(current));
-    if (!saved && session.sessionStoreId) throw staleGenerationError();
+  /** Returns false if the write was discarded. */
+  async #saveThrough(outer: PluginStore, session: PluginSession): Promise<boolean> {
+    const { user } = this.repository.settings;
+    const id = this.#idFor(peekUser(session, user));
+    let isDiscarded = false;
+    await this.writes.send(outer, id, session, async (data) => {
+      isDiscarded = !(await this.#save(toImplicitSnapshot(id, data, user)));
+    });
+    return !isDiscarded;
   }
 
   async #save(current: Snapshot): Promise<Stored | undefined> {

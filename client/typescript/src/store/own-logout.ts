@@ -4,7 +4,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { SessionRevokedError } from "../errors.js";
 import { RENEWED_REASON } from "../renewal.js";
-import { hasSameIdentity } from "./admission.js";
+import { hasSameIdentity, isUnsupported } from "./admission.js";
 import type { Repository } from "./repository.js";
 import type { Renewal, Stored } from "./stored.js";
 
@@ -15,15 +15,27 @@ export async function hasSameLogin(repository: Repository, loaded: Stored): Prom
   return hasSameIdentity(latest.snapshot, loaded.snapshot, repository.settings.user);
 }
 
-/** Returns a login proof, unless the logout has missed the session, as one in another namespace does. */
-export async function proveLogout(repository: Repository, id: string, principal: string): Promise<string | undefined> {
-  const proof = await repository.settings.client.issueLoginProof(principal).catch(() => undefined);
-  const outcome = await repository.load(id).catch((error: unknown) => error);
-  const wasLoggedOut = outcome instanceof SessionRevokedError && outcome.metadata.revoke_reason !== RENEWED_REASON;
-  return wasLoggedOut ? proof : undefined;
+export interface OwnLogout {
+  /** Absent if the nodes are too old to issue proofs. The next login is then an ordinary one. */
+  loginProof?: string;
 }
 
-export function renewAfterLogout(repository: Repository, planned: Renewal, loginProof: string): Renewal {
-  const adoption = { switchedAtMs: Date.now(), loginProof };
+/** Returns `undefined` if the logout has missed the session, as one in another namespace does. */
+export async function proveLogout(
+  repository: Repository,
+  id: string,
+  principal: string,
+): Promise<OwnLogout | undefined> {
+  const logout = await repository.settings.client.issueLoginProof(principal).then(
+    (loginProof) => ({ loginProof }),
+    (error: unknown) => (isUnsupported(error) ? {} : undefined),
+  );
+  const outcome = await repository.load(id).catch((error: unknown) => error);
+  const wasLoggedOut = outcome instanceof SessionRevokedError && outcome.metadata.revoke_reason !== RENEWED_REASON;
+  return wasLoggedOut ? logout : undefined;
+}
+
+export function renewAfterLogout(repository: Repository, planned: Renewal, { loginProof }: OwnLogout): Renewal {
+  const adoption = loginProof ? { switchedAtMs: Date.now(), loginProof } : undefined;
   return { ...planned, save: (id, current) => repository.create(id, current, planned.userAgent, adoption) };
 }

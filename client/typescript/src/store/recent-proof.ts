@@ -1,5 +1,4 @@
 import type { Sojourn } from "../client.js";
-import { isUnsupported } from "./admission.js";
 
 const REFRESH_INTERVAL_MS = 1_000;
 const TIMEOUT_MS = 1_000;
@@ -10,8 +9,6 @@ const TIMEOUT_MS = 1_000;
  */
 export class RecentProof {
   value: string | undefined;
-  /** Whether the node that last responded is too old to issue proofs. */
-  isUnsupported = false;
   #refreshAtMs = 0;
   #refresh: Promise<void> | undefined;
 
@@ -24,11 +21,6 @@ export class RecentProof {
   }
 
   async #issue(client: Sojourn): Promise<void> {
-    try {
-      this.value = await client.issueLoginProof("", { timeoutMs: TIMEOUT_MS });
-      this.isUnsupported = false;
-    } catch (error) {
-      this.isUnsupported ||= isUnsupported(error);
-    }
+    this.value = await client.issueLoginProof("", { timeoutMs: TIMEOUT_MS }).catch(() => this.value);
   }
 }

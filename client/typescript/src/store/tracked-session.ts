@@ -1,6 +1,6 @@
 import { SessionEndedError, UsageError } from "../errors.js";
 import { identityOf } from "./admission.js";
-import { hasSameLogin, proveLogout, renewAfterLogout } from "./own-logout.js";
+import { hasSameLogin, type OwnLogout, proveLogout, renewAfterLogout } from "./own-logout.js";
 import type { Repository } from "./repository.js";
 import type { Snapshot } from "./snapshot.js";
 import type { Renewal, Stored } from "./stored.js";
@@ -19,7 +19,7 @@ export class TrackedSession {
   /** Present from the `regenerate` of a logged-in session until its first save. */
   renewal: Renewal | undefined;
   /** Present if a logout that this request sent has ended the session. */
-  #proofAfterLogout: string | undefined;
+  #ownLogout: OwnLogout | undefined;
 
   constructor(
     readonly repository: Repository,
@@ -73,7 +73,7 @@ export class TrackedSession {
     const user = stored && identityOf(stored.snapshot, repository.settings.user).login?.principal;
     if (!user || user !== (principal ?? user) || !(await hasSameLogin(repository, stored))) return send();
     const result = await send();
-    this.#proofAfterLogout = await proveLogout(repository, this.id, user);
+    this.#ownLogout = await proveLogout(repository, this.id, user);
     return result;
   }
 
@@ -93,7 +93,7 @@ export class TrackedSession {
 
   /** Returns `undefined` unless a logout that this request sent has ended the session. */
   renewAfterOwnLogout(planned: Renewal): Renewal | undefined {
-    return this.#proofAfterLogout ? renewAfterLogout(this.repository, planned, this.#proofAfterLogout) : undefined;
+    return this.#ownLogout ? renewAfterLogout(this.repository, planned, this.#ownLogout) : undefined;
   }
 
   noteEnded(error: unknown): undefined {

@@ -1,0 +1,43 @@
+// The *outer store* is the one that the application gave the plugin: a `SojournStore`, or a wrapper around one. A
+// renewal sends its writes there, so that a wrapper can observe or change them, and takes them back by their ID.
+import { requestScope } from "../request-scope.js";
+import type { Callback } from "../store/callbacks.js";
+import type { SessionData } from "../store/snapshot.js";
+import { METADATA_FIELD } from "./generation.js";
+import type { PluginSession, PluginStore } from "./plugin.js";
+
+type Write = (data: SessionData) => Promise<void>;
+
+/** The writes that are on their way from the outer store to one `SojournStore`. */
+export class ExpectedWrites {
+  /** A regenerated ID belongs to one request, which writes it once at a time. */
+  readonly #byId = new Map<string, Write>();
+
+  find(id: string): Write | undefined {
+    return this.#byId.get(id);
+  }
+
+  /** Saves `session` to `outer`, and runs `write` with what arrives. */
+  async send(outer: PluginStore, id: string, session: PluginSession, write: Write): Promise<void> {
+    const metadata = session.sessionStoreId ? { [METADATA_FIELD]: { generation: id } } : {};
+    this.#byId.set(id, write);
+    try {
+      // Within the request's scope, a wrapper's other calls would queue behind this one.
+      await requestScope.exit(() => completion((done) => outer.set(id, copyOf(session, metadata), done)));
+    } finally {
+      this.#byId.delete(id);
+    }
+  }
+}
+
+/** Returns a shallow copy that keeps the plugin's methods. */
+export function copyOf(session: PluginSession, changes: object = {}): PluginSession {
+  return Object.create(Object.getPrototypeOf(session), {
+    ...Object.getOwnPropertyDescriptors(session),
+    ...Object.getOwnPropertyDescriptors(changes),
+  });
+}
+
+export function completion(start: (done: Callback) => void): Promise<void> {
+  return new Promise((resolve, reject) => start((error) => (error ? reject(error) : resolve())));
+}
