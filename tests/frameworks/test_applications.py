@@ -1,12 +1,14 @@
 """Unchanged web applications with their Redis session libraries. Each request goes to the next region."""
 
 import shutil
+import subprocess
 
 import pytest
 
 from tests.frameworks.libraries import APPS, EXPRESS, PYTHON, settings
 from tests.support import tools
 from tests.support.cluster import Cluster
+from tests.support.polling import wait_until
 from tests.support.processes import run
 
 EXPRESS_STORES = (
@@ -59,6 +61,25 @@ def test_flask(cluster, versions, store):
 @pytest.mark.parametrize("versions", PYTHON)
 def test_django(cluster, versions, store):
     assert browse(cluster, "django", store, tools.venv(*PYTHON[versions]), "django_app.py") == EXPECTED
+
+
+def test_doctor_reports_sessions_that_django_only_caches(binaries, tmp_path):
+    with Cluster(binaries, tmp_path, eu=5, us=5) as cluster:
+
+        def is_reported():
+            return (
+                "cached_db"
+                in subprocess.run([*cluster.command, "doctor"], capture_output=True, text=True, check=False).stdout
+            )
+
+        cluster.up()
+        cluster.cli("policy", "set", "redis", "--write-consistency", "each-quorum")
+        command = (tools.venv(*PYTHON["newer"]), "django_app.py")
+        browse(cluster, "django", "cache", *command)
+        cluster.cli("link", "cut", "eu", "us", "--reset")
+        assert not is_reported()
+        browse(cluster, "django", "cached_db", *command)
+        wait_until("doctor reports cached_db", is_reported)
 
 
 def test_laravel(cluster):

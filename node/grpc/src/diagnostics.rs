@@ -36,19 +36,18 @@ pub(super) fn status_warnings(
              a stale write can undo a logout; set after_delete in a [[redis.prefix]] section"
         )
     };
+    let redis = handler.coordinator.counters.redis();
+    let cache_warning = redis.has_cached_sessions().then(|| {
+        "Django's cached_db engine reloads sessions from its own database, so logouts through Sojourn do not end \
+         them; use the engine sojourn.django or cache"
+            .to_owned()
+    });
     isolation_warning
         .into_iter()
         .chain(expiry_warning)
         .chain(handler.request_service.oidc_providers().warnings())
-        .chain(
-            handler
-                .coordinator
-                .counters
-                .redis()
-                .prefixes_without_logout_protection()
-                .into_iter()
-                .map(logout_rule_warning),
-        )
+        .chain(redis.prefixes_without_logout_protection().into_iter().map(logout_rule_warning))
+        .chain(cache_warning)
         .chain(
             membership
                 .nodes_with_different_cluster_key(handler.coordinator.router.local_replica())

@@ -279,6 +279,9 @@ async fn run_maintenance_loop(shared: Arc<SharedServerState>, stopping: Cancella
         shared.pubsub_broker.advance_timers();
         let families = shared.created_key_counts_by_prefix.lock().most_common_prefixes();
         shared.key_service.counters().redis().set_prefixes_without_logout_protection(families);
+        if shared.created_key_counts_by_prefix.lock().has_cached_sessions {
+            shared.key_service.counters().redis().note_cached_session();
+        }
         shared.key_event_notifier.emit_expired_events(&internal_client, &mut partitioned_at).await;
     }
 }

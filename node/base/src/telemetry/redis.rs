@@ -1,7 +1,7 @@
 //! The counters of the Redis front end.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -110,6 +110,7 @@ pub struct RedisCounters {
     command_counters: OnceLock<Vec<CommandCounter>>,
     connection_counts: Mutex<ConnectionCounts>,
     prefixes_without_logout_protection: Mutex<Vec<(String, u64)>>,
+    has_cached_sessions: AtomicBool,
 }
 
 impl RedisCounters {
@@ -204,5 +205,18 @@ impl RedisCounters {
     #[must_use]
     pub fn prefixes_without_logout_protection(&self) -> Vec<(String, u64)> {
         self.prefixes_without_logout_protection.lock().clone()
+    }
+
+    /// Unstable. Notes that a key only caches a session that the application stores in its own database.
+    #[doc(hidden)]
+    pub fn note_cached_session(&self) {
+        self.has_cached_sessions.store(true, Ordering::Relaxed);
+    }
+
+    /// Unstable. Returns whether [`Self::note_cached_session`] was called.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_cached_sessions(&self) -> bool {
+        self.has_cached_sessions.load(Ordering::Relaxed)
     }
 }

@@ -25,7 +25,7 @@ use super::login::{build_auth_state, build_auth_state_if_user_changed, is_import
 use super::principal::{extract_principal_from_hash_field, extract_principal_from_value};
 use super::read_history::RecentlyReadKeys;
 use super::spring;
-use crate::rules::{KeyPrefixCounter, RulesSnapshot};
+use crate::rules::{KeyPrefixCounter, RulesSnapshot, is_cached_session};
 
 /// The rules for whether a deleted key can be written again, ordered by the code (1 to 3) that a key's record
 /// stores at creation. Code 0 means that the key was created before data format version 6.
@@ -324,6 +324,9 @@ impl WritePlanner<'_> {
             && let Some(mut families) = self.created_key_counts_by_prefix.try_lock()
         {
             families.record_created_key(key.name);
+        }
+        if is_cached_session(key.name) {
+            self.created_key_counts_by_prefix.lock().has_cached_sessions = true;
         }
         let inherits_deadline = matches!(
             creation_cause,

@@ -26,6 +26,7 @@ const TRAILING_SESSION_ID_LEN_MIN: usize = 24;
 
 pub(super) const EXPRESS_KEY_PREFIX: &[u8] = b"sess:";
 pub(super) const FLASK_KEY_PREFIX: &[u8] = b"session:";
+const DJANGO_CACHED_DB_MARKER: &[u8] = b":django.contrib.sessions.cached_db";
 
 /// A web session library whose Redis keys Sojourn recognizes without configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +83,12 @@ impl SessionLibrary {
     }
 }
 
+/// Returns whether the key only caches a session. Django's `cached_db` reads its database after any miss or error, so
+/// no reply can end that session.
+pub(crate) fn is_cached_session(name: &[u8]) -> bool {
+    split_off_suffix(name, 32).is_some_and(|(head, _)| head.ends_with(DJANGO_CACHED_DB_MARKER))
+}
+
 /// Identifies a session library whose key names consist of a fixed prefix and a session ID.
 fn detect_by_prefix(name: &[u8]) -> Option<SessionLibrary> {
     let has_format =
@@ -130,7 +137,7 @@ fn detect_by_suffix(name: &[u8]) -> Option<SessionLibrary> {
     };
     let is_lowercase_id: fn(&[u8]) -> bool = |id| id.iter().all(is_lower_alphanumeric);
     if has_format(b":django.contrib.sessions.cache", 32, is_lowercase_id)
-        || has_format(b":django.contrib.sessions.cached_db", 32, is_lowercase_id)
+        || has_format(DJANGO_CACHED_DB_MARKER, 32, is_lowercase_id)
     {
         Some(SessionLibrary::Django)
     } else if has_format(b":sessions:", UUID_LEN, is_uuid) {

@@ -15,6 +15,7 @@ mod id_format;
 mod tests;
 mod user_paths;
 
+pub(crate) use self::builtin::is_cached_session;
 pub(crate) use self::current::{CurrentRules, RulesSnapshot};
 pub(crate) use self::families::KeyPrefixCounter;
 

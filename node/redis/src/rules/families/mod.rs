@@ -36,6 +36,8 @@ const NON_SESSION_WORDS: [&[u8]; 6] = [b"lock", b"mutex", b"limit", b"throttle",
 pub(crate) struct KeyPrefixCounter {
     key_count_by_prefix: BTreeMap<String, u64>,
     total_key_count: u64,
+    /// Whether any created key only caches a session, which no logout rule can protect.
+    pub(crate) has_cached_sessions: bool,
 }
 
 impl KeyPrefixCounter {
