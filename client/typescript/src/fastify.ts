@@ -1,6 +1,5 @@
-import { AsyncLocalStorage } from "node:async_hooks";
 import { ConflictError, SessionEndedError, SessionRotatedError } from "./errors.js";
-import { leaveCookie, pendingGuard, watchReplies } from "./fastify/cookie-guard.js";
+import { leaveCookie } from "./fastify/cookie-guard.js";
 import {
   generationOf,
   isRotatedId,
@@ -9,15 +8,17 @@ import {
   staleGenerationError,
   toSnapshot,
 } from "./fastify/generation.js";
-import { ExpectedWrites } from "./fastify/outer-store.js";
-import { originalOf } from "./fastify/plugin.js";
+import { watchHandlers } from "./fastify/handler-start.js";
+import { currentMiss, endUnresolved, type Miss, missOf, noteLoad } from "./fastify/misses.js";
+import { ExpectedWrites, isForWrapper } from "./fastify/outer-store.js";
+import { originalOf, type PluginSession, requestOf } from "./fastify/plugin.js";
 import { Visit } from "./fastify/visit.js";
 import { ignoreEnded, wasJustRenewed } from "./renewal.js";
 import { requestScope } from "./request-scope.js";
 import { type Callback, notify } from "./store/callbacks.js";
 import { openRepository, type StoreOptions } from "./store/options.js";
 import { ignoreUnresolved, isUnresolved, type Repository } from "./store/repository.js";
-import { peekUser, type SessionData, type Snapshot } from "./store/snapshot.js";
+import type { SessionData, Snapshot } from "./store/snapshot.js";
 import type { Stored } from "./store/stored.js";
 import { defaultFastifyUser } from "./store/user.js";
 import { rejectUnknownOptions } from "./validation.js";
@@ -33,31 +34,32 @@ type Baseline = () => { stored: Stored; visit: Visit };
 /** The baselines of session objects that have been saved. */
 const lastSaved = new WeakMap<object, Stored>();
 
+const SELF: unique symbol = Symbol("self");
+
 /** A store for @fastify/session. It writes only the fields that a request has changed. */
 export class SojournStore {
   readonly #repository: Repository;
   readonly #writes = new ExpectedWrites();
-  /**
-   * The ID in the request's cookie, if only an unreachable region can have its session. The plugin then generates
-   * another ID, and passes the store nothing that connects the two.
-   */
-  readonly #unresolvedId = new AsyncLocalStorage<string>();
+  /** A `Proxy` for the store has none of its private members. */
+  private readonly [SELF] = this;
 
   constructor({ client, user = defaultFastifyUser, absoluteTimeoutMs, ...rest }: SojournStoreOptions = {}) {
     rejectUnknownOptions(rest);
     const framework = { isFieldName: (name: string) => name !== "__proto__", generationField: METADATA_FIELD };
     this.#repository = openRepository({ client, user, absoluteTimeoutMs }, framework);
-    watchReplies();
+    watchHandlers();
   }
 
   get<Session>(id: string, callback: Callback<Session | null>): void {
+    this[SELF].#get(id, callback);
+  }
+
+  #get<Session>(id: string, callback: Callback<Session | null>): void {
     notify(this.#repository.load(id, { touch: true }), (error, stored) => {
-      if (isUnresolved(error)) return this.#unresolvedId.run(id, () => callback(null, null));
-      if (wasJustRenewed(error)) {
-        // The browser is getting a renewed cookie, which only a login may replace.
-        const appliesTo = (session: object): boolean => peekUser(session, this.#repository.settings.user) === undefined;
-        return pendingGuard.run({ id, appliesTo }, () => callback(null, null));
-      }
+      const cause = isUnresolved(error) ? "unresolved" : wasJustRenewed(error) && "renewed";
+      const miss: Miss | undefined = cause ? { id, repository: this.#repository, cause } : undefined;
+      noteLoad(id, miss);
+      if (miss) return currentMiss.run(miss, () => callback(null, null));
       if (!stored) return callback(error instanceof SessionEndedError ? null : error, null);
       const { [LOGIN_GENERATION_FIELD]: loginGeneration, ...data } = stored.snapshot.toData();
       if (loginGeneration !== undefined && loginGeneration !== generationOf(id, stored.snapshot))
@@ -65,7 +67,7 @@ export class SojournStore {
       // A reload continues the request's visit.
       const visit = this.#visitOf(id) ?? new Visit(this.#repository, this.#writes, stored);
       const session = {
-        regenerate: visit.createRegenerate(stored),
+        ...visit.createMethods(stored),
         ...data,
         [BASELINE_FIELD]: () => ({ stored, visit }),
       };
@@ -74,7 +76,7 @@ export class SojournStore {
   }
 
   set(id: string, session: object, callback?: Callback): void {
-    const saving = this.#set(id, session as SessionData).catch((error: unknown) => {
+    const saving = this[SELF].#set(id, session as SessionData).catch((error: unknown) => {
       ignoreEnded(error);
       leaveCookie(id, session);
     });
@@ -83,7 +85,8 @@ export class SojournStore {
 
   /** Fails with the `code` `ENOENT` if the session has ended or was regenerated, as the plugin requires. */
   compareAndSet(id: string, generation: string, session: object, callback?: Callback): void {
-    const saving = this.#compareAndSet(id, generation, session as SessionData)
+    const saving = this[SELF]
+      .#compareAndSet(id, generation, session as SessionData)
       .catch(ignoreEnded)
       .then((isCurrent) => {
         if (isCurrent) return;
@@ -94,16 +97,14 @@ export class SojournStore {
   }
 
   destroy(id: string, callback?: Callback): void {
+    notify(this[SELF].#destroy(id), callback);
+  }
+
+  async #destroy(id: string): Promise<void> {
     const visit = this.#visitOf(id);
-    if (visit) {
-      visit.destroy(id, callback);
-      return;
-    }
-    const endings = [this.#repository.end(id, undefined, "logout"), this.#endUnresolved()];
-    notify(
-      Promise.all(endings).then(() => {}),
-      callback,
-    );
+    if (visit) await visit.end(id);
+    else
+      await Promise.all([this.#repository.end(id, undefined, "logout"), this.#endUnresolved(currentMiss.getStore())]);
   }
 
   #visitOf(id: string): Visit | undefined {
@@ -111,9 +112,8 @@ export class SojournStore {
     return scope instanceof Visit && scope.writes === this.#writes && scope.resolveOwnId(id) ? scope : undefined;
   }
 
-  async #endUnresolved(): Promise<void> {
-    const id = this.#unresolvedId.getStore();
-    if (id !== undefined) await this.#repository.end(id, undefined, "logout");
+  async #endUnresolved(miss: Miss | undefined): Promise<void> {
+    if (miss?.repository === this.#repository) await endUnresolved(miss);
   }
 
   async #save(loaded: Stored, current: Snapshot): Promise<Stored | undefined> {
@@ -129,13 +129,14 @@ export class SojournStore {
   }
 
   async #set(id: string, data: SessionData): Promise<void> {
+    if (isForWrapper(data)) return;
     const write = this.#writes.find(id);
     if (write) return write(data);
     // Only a rotation creates such an ID.
     let loaded = baselineOf(id, data) ?? (isRotatedId(id) ? await this.#repository.load(id) : undefined);
     const current = toSnapshot(id, data, loaded, this.#repository.settings.user);
     // A new session replaces the cookie, so no later logout could name the unresolved one.
-    if (!loaded) await this.#endUnresolved().catch(ignoreUnresolved);
+    if (!loaded) await this.#endUnresolved(missOf(requestOf(data as PluginSession))).catch(ignoreUnresolved);
     try {
       if (!loaded) return noteSaved(data, await this.#repository.create(id, current));
     } catch (error) {

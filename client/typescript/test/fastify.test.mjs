@@ -15,25 +15,27 @@ import { fastifyRedisStore } from "./redis.mjs";
 import { Browser, browserWith, handlers } from "./site.mjs";
 import { eu, partitioned, replicasAgree, uniqueName, us } from "./support.mjs";
 
-/** Forwards copies of the sessions, and loses the async context of writes, as a wrapper with a queue does. */
+/** Forwards copies of the sessions, and loses the async context in both directions, as a wrapper with a queue does. */
 function wrap(inner, mapId = (id) => id) {
   const queue = new AsyncResource("queue");
   const later = (action) => queue.runInAsyncScope(setImmediate, null, action);
-  const copy = (session) => ({ ...session, redacted: undefined });
-  return {
-    get: (id, done) => inner.get(mapId(id), (error, session) => done(error, session && { ...session })),
-    set: (id, session, done) => later(() => inner.set(mapId(id), copy(session), done)),
-    compareAndSet: (id, generation, session, done) =>
-      later(() => inner.compareAndSet(mapId(id), generation, copy(session), done)),
-    destroy: (id, done) => inner.destroy(mapId(id), done),
-  };
+  const copy = (value) => (value?.cookie ? { ...value, redacted: undefined } : value);
+  const wrapper = {};
+  for (const method of ["get", "set", "compareAndSet", "destroy"]) {
+    wrapper[method] = (id, ...args) => {
+      const done = args.pop();
+      const reply = (error, session) => later(() => done(error, session && { ...session }));
+      later(() => inner[method](mapId(id), ...args.map(copy), reply));
+    };
+  }
+  return wrapper;
 }
 
 function start(t, { plugin, isWrapped }, client, options = {}) {
   const store = new SojournStore({ client });
   const app = fastify({ forceCloseConnections: true }).register(cookie);
   app.register(plugin, {
-    store: isWrapped ? wrap(store) : store,
+    store: isWrapped ? wrap(new Proxy(store, {})) : store,
     secret: "s".repeat(32),
     cookie: { secure: false, maxAge: 3_600_000 },
     ...options,
@@ -182,8 +184,7 @@ for (const [version, setup] of SETUPS) {
             id = idOf(request);
           });
           const finish = isMidway ? ({ session }) => session.set("user", user) : logIn(user);
-          // 11.2 fails the request.
-          races.push({ name, browser, run: () => end(user, id).then(() => resume(finish).catch(() => {})) });
+          races.push({ name, browser, run: () => end(user, id).then(() => resume(finish)) });
         }
       }
       await during(() => Promise.all(races.map(({ run }) => run())));
@@ -220,6 +221,11 @@ for (const [version, setup] of SETUPS) {
       await resume((request) => eu.endAllSessions(user, { keep: idOf(request) }));
       assert.deepEqual([await read(copy, url), await read(device, url)], [{}, {}]);
     }
+    const [browser, device] = [await browserWith(url, { user }), await browserWith(url, { user })];
+    const resume = await browser.pause(url);
+    await browser.clone().visit(url, ({ session }) => session.destroy());
+    await resume((request) => keepFields(request).then(() => eu.endAllSessions(user, { keep: idOf(request) })));
+    assert.deepEqual([await read(browser, url), await read(device, url)], [{}, {}]);
   });
 
   test(`${version}: a request can combine regenerate with its other calls`, async (t) => {
@@ -233,6 +239,11 @@ for (const [version, setup] of SETUPS) {
       reload: ({ session }) => session.reload(),
       destroy: ({ session }) => session.destroy(),
       destroyOld: ({ sessionStore }, _, id) => new Promise((resolve) => sessionStore.destroy(id, resolve)),
+      copyFields: async (request) => {
+        const { cookie: _, __fastifySessionMetadata: __, ...fields } = request.session;
+        await request.session.regenerate();
+        Object.assign(request.session, fields);
+      },
       endAll: (_, user) => eu.endAllSessions(user),
       keep: (request, user) => eu.endAllSessions(user, { keep: idOf(request) }),
       keepOld: (_, user, keep) => eu.endAllSessions(user, { keep }),
@@ -255,7 +266,12 @@ for (const [version, setup] of SETUPS) {
       "reload regenerate same destroyOld": "same",
       "regenerate same destroyOld": "same",
       "destroyOld regenerate same": "same",
+      "copyFields regenerate same": "same",
+      copyFields: "same",
+      "copyFields destroy": "nobody",
     })) {
+      // Without the async context, that call is some other request's logout.
+      if (setup.isWrapped && plan.includes("destroyOld")) continue;
       const user = uniqueName();
       const browser = await browserWith(url, { user });
       const copy = browser.clone();
@@ -330,6 +346,29 @@ for (const [version, plugin] of PLUGINS) {
     }
   });
 
+  test(`${version}: a wrapper may repeat or fail a renewal's writes, and cannot lose a logout`, async (t) => {
+    const inner = wrap(new SojournStore({ client: eu }));
+    let rejects = () => false;
+    const set = (id, session, done) => {
+      if (rejects(session)) return done(new Error("the wrapper failed"));
+      if (session.user === "bob") inner.set(id, session, () => {});
+      inner.set(id, session, done);
+    };
+    const url = await start(t, { plugin }, eu, { store: { ...inner, set, destroy: (_, done) => done() } });
+    const user = uniqueName();
+    const [browser, failing] = [await browserWith(url, { user }), await browserWith(url, { user })];
+    rejects = (session) => !session.user;
+    for (const name of [user, "bob"]) {
+      await browser.visit(url, logIn(name));
+      assert.equal(await userOf(browser, url), name);
+    }
+    await browser.clone().visit(url, ({ session }) => session.destroy());
+    assert.deepEqual(await read(browser, await start(t, { plugin }, eu)), {});
+    rejects = () => true;
+    await assert.rejects(failing.visit(url, logIn(user)));
+    assert.deepEqual(await eu.listSessions(user), []);
+  });
+
   test(`${version}: at nodes without login proofs, a renewal follows only its request's own logout`, async (t) => {
     const unknown = new InvalidRequestError({ code: "unimplemented", reason: "", message: "" });
     t.mock.method(eu, "issueLoginProof", () => Promise.reject(unknown));
@@ -340,7 +379,10 @@ for (const [version, plugin] of PLUGINS) {
     assert.equal(await userOf(browser, url), user);
     const resume = await browser.pause(url, ({ session }) => session.regenerate());
     await eu.endAllSessions(user);
-    await resume(({ session }) => session.set("user", user));
+    await resume(async ({ session }) => {
+      session.set("user", user);
+      if (plugin === current) await assert.rejects(session.save(), { code: "ENOENT" });
+    });
     assert.equal(await userOf(browser, url), undefined);
   });
 }
@@ -355,21 +397,23 @@ test("behind a wrapper that changes IDs, regenerate is a new login, and warns on
   assert.equal(warn.mock.calls.map((it) => it.arguments[1]).join(), "SojournWarning");
 });
 
-test("during a partition, an unknown cookie can log in and out, and a regenerate gains no login", async (t) => {
-  const site = { eu: await start(t, { plugin: current }, eu), us: await start(t, { plugin: current }, us) };
-  const browser = await browserWith(site.eu, { cart: 1 });
-  const copy = browser.clone();
-  const ended = [];
-  await partitioned(async () => {
-    await browser.visit(site.eu, logIn("ada"));
-    await copy.visit(site.us, ({ session }) => session.regenerate());
-    const stranger = new Browser();
-    await stranger.visit(site.us, logIn("bob"));
-    const leaving = await browserWith(site.us, { user: "dora" });
-    ended.push(stranger.clone(), leaving.clone());
-    await leaving.visit(site.eu, ({ session }) => session.destroy());
-    await stranger.visit(site.eu, logIn("carol"));
-    assert.deepEqual(await read(stranger, site.eu), { user: "carol" });
+for (const [version, setup] of SETUPS.filter(([, { plugin }]) => plugin === current)) {
+  test(`${version}: during a partition, an unknown cookie can log in and out, and gains no login`, async (t) => {
+    const site = { eu: await start(t, setup, eu), us: await start(t, setup, us) };
+    const browser = await browserWith(site.eu, { cart: 1 });
+    const copy = browser.clone();
+    const ended = [];
+    await partitioned(async () => {
+      await browser.visit(site.eu, logIn("ada"));
+      await copy.visit(site.us, ({ session }) => session.regenerate());
+      const stranger = new Browser();
+      await stranger.visit(site.us, logIn("bob"));
+      const leaving = await browserWith(site.us, { user: "dora" });
+      ended.push(stranger.clone(), leaving.clone());
+      await leaving.visit(site.eu, ({ session }) => session.destroy());
+      await stranger.visit(site.eu, logIn("carol"));
+      assert.deepEqual(await read(stranger, site.eu), { user: "carol" });
+    });
+    for (const each of [copy, ...ended]) assert.deepEqual(await read(each, site.us), {});
   });
-  for (const each of [copy, ...ended]) assert.deepEqual(await read(each, site.us), {});
-});
+}

@@ -1,13 +1,13 @@
 // The plugin resends, replaces or clears the cookie of an ended session, although a concurrent `regenerate` may have
-// given the browser a new one. It passes a store no reply, but Fastify publishes each one before it runs the handler.
-import { AsyncLocalStorage } from "node:async_hooks";
-import { channel } from "node:diagnostics_channel";
-import { isCookieOf, originalOf, type PluginSession, requestOf } from "./plugin.js";
+// given the browser a new one.
+import { peekUser } from "../store/snapshot.js";
+import type { Miss } from "./misses.js";
+import { isCookieOf, originalOf, type PluginRequest, type PluginSession, requestOf } from "./plugin.js";
 
 type CookieWriter = (name: string, ...rest: unknown[]) => unknown;
 
-interface Exchange {
-  request: { session?: object | null; cookies?: Record<string, string | undefined> | null };
+export interface Exchange {
+  request: PluginRequest;
   reply: { setCookie: CookieWriter; clearCookie: CookieWriter };
 }
 
@@ -16,28 +16,20 @@ interface Guard {
   appliesTo(session: object): boolean;
 }
 
-const handlerStart = channel("tracing:fastify.request.handler:start");
 const exchanges = new WeakMap<object, Exchange>();
-/** Guards the cookie of a request that has no session object yet. */
-export const pendingGuard = new AsyncLocalStorage<Guard>();
 
-export function watchReplies(): void {
-  // All stores share one subscription.
-  handlerStart.unsubscribe(onHandlerStart);
-  handlerStart.subscribe(onHandlerStart);
+export function watchExchange(exchange: Exchange, miss: Miss | undefined): void {
+  exchanges.set(exchange.request, exchange);
+  if (miss?.cause !== "renewed") return;
+  // The browser is getting a renewed cookie, which only a login may replace.
+  const { user } = miss.repository.settings;
+  applyGuard(exchange, { id: miss.id, appliesTo: (session) => peekUser(session, user) === undefined });
 }
 
 /** Keeps the response from writing the session cookie, unless the request gets another session. */
 export function leaveCookie(id: string, session: object): void {
   const exchange = exchanges.get(requestOf(session as PluginSession));
   if (exchange) applyGuard(exchange, { id, appliesTo: (current) => current === originalOf(session) });
-}
-
-function onHandlerStart(message: unknown): void {
-  const exchange = message as Exchange;
-  exchanges.set(exchange.request, exchange);
-  const guard = pendingGuard.getStore();
-  if (guard) applyGuard(exchange, guard);
 }
 
 function applyGuard({ request, reply }: Exchange, { id, appliesTo }: Guard): void {

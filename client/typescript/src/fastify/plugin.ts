@@ -3,7 +3,7 @@
 // Its store interface cannot express a renewal: 11.1 does not name the old ID, and 11.2 allows one cookie per record,
 // which two nodes cannot agree on. Neither lets a store choose the ID. If a version lacks this state, its own
 // `regenerate` runs unchanged.
-import type { Callback } from "../store/callbacks.js";
+import { type Callback, notify, withHttpStatus } from "../store/callbacks.js";
 
 export interface PluginSession {
   [key: string | symbol]: unknown;
@@ -11,6 +11,13 @@ export interface PluginSession {
   /** Since 11.2. */
   readonly sessionStoreId?: string;
 }
+
+export interface PluginRequest {
+  session?: PluginSession | null;
+  cookies?: Record<string, string | undefined> | null;
+}
+
+export type SessionMethod = (this: PluginSession, ...args: unknown[]) => unknown;
 
 export interface PluginStore {
   get(id: string, callback: Callback<unknown>): void;
@@ -47,10 +54,43 @@ export function originalOf(session: object): PluginSession {
   return current && current.cookie === copy.cookie ? current : copy;
 }
 
-/** Whether a cookie's value names this session. Since 11.2, the ID can be part of an encoded array. */
-export function isCookieOf(id: string, value: string): boolean {
+export const storeIdOf = (session: PluginSession): string => session.sessionStoreId ?? session.sessionId;
+
+/** Since 11.2, the ID can be the first item of an encoded array. */
+function decodeCookie(value: string): string | undefined {
   const encoded = /@fastify\/session:v1\.([\w-]+)/.exec(value)?.[1];
-  return (encoded ? Buffer.from(encoded, "base64url").toString() : value).includes(id);
+  return encoded && Buffer.from(encoded, "base64url").toString();
+}
+
+/** Whether a cookie's value names this session. */
+export function isCookieOf(id: string, value: string): boolean {
+  return (decodeCookie(value) ?? value).includes(id);
+}
+
+/** Returns the text before a cookie's signature, which ends with the ID. */
+export function prefixedIdIn(value: string): string {
+  return decodeCookie(value)?.split('"')[1] ?? value.slice(0, value.lastIndexOf("."));
+}
+
+/** Reports the outcome as the plugin's methods do: to the callback in `args`, or else as a promise. */
+export function settle(done: Promise<unknown>, args: unknown[]): unknown {
+  const callback = args.find((arg) => typeof arg === "function") as Callback<unknown> | undefined;
+  return callback ? notify(done, callback) : done.catch((error) => Promise.reject(withHttpStatus(error)));
+}
+
+/** Returns a `destroy` method that runs `end` first, so that the logout does not depend on what a wrapper forwards. */
+export function destroyAfter(end: (session: PluginSession) => Promise<void>): SessionMethod {
+  return function (...args) {
+    const done = end(this).then(
+      () => callPlugin(this, "destroy"),
+      (error: unknown) => {
+        // The plugin also drops the session after a failure.
+        (requestOf(this) as PluginRequest).session = null;
+        throw error;
+      },
+    );
+    return settle(done, args);
+  };
 }
 
 /** Calls the plugin's method, even if the session overrides it. */
@@ -86,11 +126,13 @@ export function redirect(
 ): void {
   const signer = session[keyOf(session, "cookieSignerKey")] as { sign(value: string): string };
   const sign = (value?: string): string | undefined => value && signer.sign(value);
+  // An application that copies the old session with `Object.assign` also copies its private state.
+  const set = (): void => {};
   Object.defineProperties(session, {
-    [keyOf(session, "sessionStore")]: { value: store },
-    [keyOf(session, "sessionId")]: { get: id },
-    [keyOf(session, "sessionStoreId")]: { get: id },
+    [keyOf(session, "sessionStore")]: { get: () => store, set },
+    [keyOf(session, "sessionId")]: { get: id, set },
+    [keyOf(session, "sessionStoreId")]: { get: id, set },
     // Every version reads this format.
-    [keyOf(session, "encryptedSessionId")]: { get: () => sign(cookieId()) },
+    [keyOf(session, "encryptedSessionId")]: { get: () => sign(cookieId()), set },
   });
 }

@@ -1,23 +1,28 @@
 import { randomBytes } from "node:crypto";
 import { ignoreEnded } from "../renewal.js";
-import { type RequestScope, requestScope } from "../request-scope.js";
-import { type Callback, notify, withHttpStatus } from "../store/callbacks.js";
+import type { RequestScope } from "../request-scope.js";
+import { type Callback, notify } from "../store/callbacks.js";
 import { OperationQueue } from "../store/queue.js";
 import { ignoreUnresolved, type Repository } from "../store/repository.js";
 import { saveRotated } from "../store/rotation.js";
-import { peekUser, type Snapshot } from "../store/snapshot.js";
+import { peekUser } from "../store/snapshot.js";
 import type { Renewal, Stored } from "../store/stored.js";
 import { TrackedSession } from "../store/tracked-session.js";
 import { staleGenerationError, toImplicitSnapshot } from "./generation.js";
-import { completion, copyOf, type ExpectedWrites } from "./outer-store.js";
+import { copyOf, type ExpectedWrites, emptyCopy } from "./outer-store.js";
 import {
   callPlugin,
+  destroyAfter,
   generate,
+  type PluginRequest,
   type PluginSession,
   type PluginStore,
   redirect,
   regenerateWithoutRenewal,
   requestOf,
+  type SessionMethod,
+  settle,
+  storeIdOf,
   storeOf,
 } from "./plugin.js";
 
@@ -31,13 +36,18 @@ interface Regenerated {
   outer: PluginStore;
 }
 
+/** Returns the visit of a session's request, given the session's `regenerate` method. */
+const visitsByMethod = new WeakMap<object, (session: PluginSession) => Visit>();
+
+export function visitOf({ session }: PluginRequest): Visit | undefined {
+  return session ? visitsByMethod.get(session.regenerate as object)?.(session) : undefined;
+}
+
 /** One request's use of a loaded session. It renews the session as in Express. */
 export class Visit implements RequestScope {
   readonly #queue = new OperationQueue();
   readonly #loaded: TrackedSession;
   #tracked: TrackedSession;
-  /** The loaded session, and those that a `regenerate` has replaced. */
-  readonly #byId = new Map<string, TrackedSession>();
   #request: object | undefined;
   #regenerated: Regenerated | undefined;
 
@@ -49,26 +59,37 @@ export class Visit implements RequestScope {
     this.#loaded = new TrackedSession(repository, stored.id, false, undefined);
     this.#loaded.stored = stored;
     this.#tracked = this.#loaded;
-    this.#byId.set(stored.id, this.#loaded);
   }
 
-  /** Returns a replacement for the `regenerate` method of a session, which may have been loaded from `stored`. */
-  createRegenerate(stored?: Stored): (...args: unknown[]) => unknown {
-    const visit = this;
-    return function (this: PluginSession, ...args) {
+  /** Returns replacements for the methods of a session, which may have been loaded from `stored`. */
+  createMethods(stored?: Stored): Record<"regenerate" | "destroy", SessionMethod> {
+    const others = new WeakMap<object, Visit>();
+    // Requests can share an async context or a load, but must never share a new ID.
+    const visitFor = (session: PluginSession): Visit => {
+      const request = requestOf(session);
+      this.#request ??= request;
+      if (!stored || this.#request === request) return this;
+      const visit = others.get(request) ?? new Visit(this.repository, this.writes, stored);
+      others.set(request, visit);
+      return visit;
+    };
+    const regenerate: SessionMethod = function (...args) {
+      const visit = visitFor(this);
       const store = storeOf(this);
       // Sojourn chooses a renewed ID, which a wrapper that changes IDs could not map back to a cookie.
-      if (!store || (stored && stored.id !== (this.sessionStoreId ?? this.sessionId))) {
-        return regenerateWithoutRenewal(this, args);
-      }
-      visit.#request ??= requestOf(this);
-      // A request can inherit another one's async context, but must never share its new ID.
-      const own =
-        stored && visit.#request !== requestOf(this) ? new Visit(visit.repository, visit.writes, stored) : visit;
-      const done = own.#regenerate(this, own.#regenerated?.outer ?? store, args.find(Array.isArray));
-      const callback = args.find((arg) => typeof arg === "function") as Callback | undefined;
-      return callback ? notify(done, callback) : done.catch((error) => Promise.reject(withHttpStatus(error)));
+      if (!store || !visit.#knows(this)) return regenerateWithoutRenewal(this, args);
+      return settle(visit.#regenerate(this, visit.#regenerated?.outer ?? store, args.find(Array.isArray)), args);
     };
+    visitsByMethod.set(regenerate, visitFor);
+    const destroy = destroyAfter(async (session) => {
+      const visit = visitFor(session);
+      if (visit.#knows(session)) await visit.end(storeIdOf(session));
+    });
+    return { regenerate, destroy };
+  }
+
+  #knows(session: PluginSession): boolean {
+    return this.#regenerated !== undefined || storeIdOf(session) === this.#loaded.id;
   }
 
   noteSaved(stored: Stored): void {
@@ -78,7 +99,7 @@ export class Visit implements RequestScope {
   resolveOwnId(id: string): string | undefined {
     const currentId = this.#regenerated?.session.sessionId ?? this.#loaded.id;
     // With other stores, `sessionStoreId` outlasts `regenerate`, so applications may have read it earlier.
-    return id === currentId || this.#byId.has(id) ? currentId : undefined;
+    return id === currentId || id === this.#loaded.id ? currentId : undefined;
   }
 
   async observeLogout<Result>(principal: string | undefined, send: () => Promise<Result>): Promise<Result> {
@@ -92,10 +113,9 @@ export class Visit implements RequestScope {
     return result;
   }
 
-  destroy(id: string, callback: Callback = () => {}): void {
+  end(id: string): Promise<void> {
     // Applications destroy the old ID after `regenerate`, which is no logout.
-    const end = (): Promise<void> => (this.#byId.get(id) ?? this.#tracked).end("logout");
-    notify(this.#queue.add(end), callback);
+    return this.#queue.add(() => (id === this.#loaded.id ? this.#loaded : this.#tracked).end("logout"));
   }
 
   async #regenerate(old: PluginSession, outer: PluginStore, keys: unknown): Promise<void> {
@@ -103,16 +123,13 @@ export class Visit implements RequestScope {
     await recentProof.refresh(settings.client);
     const replaced = this.#tracked;
     await this.#queue.add(() => this.#replaceSession(old, outer, keys));
-    if (!replaced.isRetired) return;
-    // The ID is already invalid, so this only informs a wrapper.
-    this.#byId.set(replaced.id, replaced);
-    await completion((done) => this.#destroyThrough(outer, replaced.id, done));
+    if (replaced.isRetired) await emptyCopy(outer, replaced.id, old);
   }
 
   async #replaceSession(old: PluginSession, outer: PluginStore, keys: unknown): Promise<void> {
     const { settings } = this.repository;
     // No browser has the ID of an unsaved renewal, so it can stay.
-    const renewal = this.#tracked.renewal ?? (await this.#invalidateId(old));
+    const renewal = this.#tracked.renewal ?? (await this.#invalidateId());
     const session = await generate(old, keys);
     this.#track(session.sessionId, renewal);
     const user = (): string | undefined => peekUser(session, settings.user);
@@ -127,10 +144,9 @@ export class Visit implements RequestScope {
     // Only a save completes the renewal, so the plugin must not skip it.
     const isModified = (): unknown => !!this.#tracked.renewal || callPlugin(session, "isModified");
     redirect(session, this.#storeFor(outer), currentId, () => (hasCookie() ? this.#idFor(user()) : undefined));
-    Object.defineProperties(session, {
-      regenerate: { value: this.createRegenerate(), writable: true },
-      isModified: { value: isModified, writable: true },
-    });
+    for (const [name, value] of Object.entries({ ...this.createMethods(), isModified })) {
+      Object.defineProperty(session, name, { value, writable: true });
+    }
     const initial = copyOf(session);
     this.#regenerated = { session, initial, outer };
     if (!renewal || user() !== undefined) await this.#saveThrough(outer, initial);
@@ -151,21 +167,15 @@ export class Visit implements RequestScope {
       set: (id, session, callback) => saveOr(session, callback, () => outer.set(id, session, callback)),
       compareAndSet: (id, generation, session, callback) =>
         saveOr(session, callback, () => outer.compareAndSet(id, generation, session, callback)),
-      destroy: (id, callback) =>
-        this.destroy(id, (error) => (error ? callback(error) : this.#destroyThrough(outer, id, callback))),
+      destroy: (id, callback) => outer.destroy(id, callback),
     };
   }
 
-  #destroyThrough(outer: PluginStore, id: string, callback: Callback): void {
-    requestScope.run(this, () => outer.destroy(id, callback));
-  }
-
   /** Returns the renewal, if a user was logged in. */
-  async #invalidateId(old: PluginSession): Promise<Renewal | undefined> {
+  async #invalidateId(): Promise<Renewal | undefined> {
     const planned = this.#tracked.planRenewal();
     const renewal = planned && (await this.#tracked.renew(planned, generateId));
     if (!renewal) await this.#tracked.end("logout").catch(ignoreUnresolved);
-    if (renewal && !renewal.save && old.sessionStoreId) throw staleGenerationError();
     if (!renewal?.needsSibling) return renewal;
     // The plugin chooses the cookie before it saves, so this cannot wait until then.
     const renewed = await renewal.save?.(generateId(), renewal.previous.snapshot).catch(ignoreEnded);
@@ -194,21 +204,17 @@ export class Visit implements RequestScope {
   async #saveThrough(outer: PluginStore, session: PluginSession): Promise<boolean> {
     const { user } = this.repository.settings;
     const id = this.#idFor(peekUser(session, user));
-    let isDiscarded = false;
-    await this.writes.send(outer, id, session, async (data) => {
-      isDiscarded = !(await this.#save(toImplicitSnapshot(id, data, user)));
-    });
-    return !isDiscarded;
-  }
-
-  async #save(current: Snapshot): Promise<Stored | undefined> {
-    const id = this.#idFor(current.principal(this.repository.settings.user));
     if (id !== this.#tracked.id) this.#track(id, this.#tracked.renewal);
+    const tracked = this.#tracked;
+    let isDiscarded = false;
     try {
-      return await this.#tracked.save(this.#tracked.stored, current);
+      await this.writes.send(outer, id, session, async (data) => {
+        isDiscarded = !(await tracked.save(tracked.stored, toImplicitSnapshot(id, data, user)));
+      });
+      return !isDiscarded;
     } catch (error) {
       // No browser gets an ID that was not saved. Free its place in the user's session limit if possible.
-      const renewed = this.#tracked.renewal?.renewed;
+      const renewed = tracked.renewal?.renewed;
       if (renewed) await this.repository.end(renewed.id, renewed, "replaced").catch(() => {});
       throw error;
     }
