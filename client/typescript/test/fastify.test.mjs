@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { AsyncResource } from "node:async_hooks";
 import { test } from "node:test";
+import { promisify } from "node:util";
 import cookie from "@fastify/cookie";
 import current from "@fastify/session";
 import fastify from "fastify";
@@ -351,8 +352,8 @@ for (const [version, plugin] of PLUGINS) {
     let rejects = () => false;
     const set = (id, session, done) => {
       if (rejects(session)) return done(new Error("the wrapper failed"));
-      if (session.user === "bob") inner.set(id, session, () => {});
-      inner.set(id, session, done);
+      const attempts = Array.from({ length: session.user === "bob" ? 2 : 1 }, () => promisify(inner.set)(id, session));
+      Promise.all(attempts).then(() => done(), done);
     };
     const url = await start(t, { plugin }, eu, { store: { ...inner, set, destroy: (_, done) => done() } });
     const user = uniqueName();
