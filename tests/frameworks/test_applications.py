@@ -1,7 +1,6 @@
 """Unchanged web applications with their Redis session libraries. Each request goes to the next region."""
 
 import shutil
-import subprocess
 
 import pytest
 
@@ -67,10 +66,7 @@ def test_doctor_reports_sessions_that_django_only_caches(binaries, tmp_path):
     with Cluster(binaries, tmp_path, eu=5, us=5) as cluster:
 
         def is_reported():
-            return (
-                "cached_db"
-                in subprocess.run([*cluster.command, "doctor"], capture_output=True, text=True, check=False).stdout
-            )
+            return "cached_db" in run(*cluster.command, "doctor", status=None)
 
         cluster.up()
         cluster.cli("policy", "set", "redis", "--write-consistency", "each-quorum")

@@ -1,7 +1,6 @@
 // The *outer store* is the one that the application gave the plugin: a `SojournStore`, or a wrapper around one. A
 // renewal sends its writes there, so that a wrapper can observe or change them, and takes them back by their ID.
 import { requestScope } from "../request-scope.js";
-import type { Callback } from "../store/callbacks.js";
 import { OperationQueue } from "../store/queue.js";
 import type { SessionData } from "../store/snapshot.js";
 import { METADATA_FIELD } from "./generation.js";
@@ -31,7 +30,7 @@ export class ExpectedWrites {
     this.#byId.set(id, (data) => queue.add(() => write(data)));
     try {
       // Within the request's scope, a wrapper's other calls would queue behind this one.
-      await requestScope.exit(() => completion((done) => outer.set(id, copyOf(session, metadata), done)));
+      await requestScope.exit(() => saveTo(outer, id, copyOf(session, metadata)));
     } finally {
       this.#byId.delete(id);
     }
@@ -52,11 +51,9 @@ export function copyOf(session: PluginSession, changes: object = {}): PluginSess
  */
 export async function emptyCopy(outer: PluginStore, id: string, replaced: PluginSession): Promise<void> {
   const cookie = { ...(replaced.cookie as { toJSON?(): object }).toJSON?.(), [REPLACED_MARK]: true };
-  await completion((done) => outer.set(id, { cookie, [METADATA_FIELD]: { generation: "replaced" } }, done)).catch(
-    () => {},
-  );
+  await saveTo(outer, id, { cookie, [METADATA_FIELD]: { generation: "replaced" } }).catch(() => {});
 }
 
-function completion(start: (done: Callback) => void): Promise<void> {
-  return new Promise((resolve, reject) => start((error) => (error ? reject(error) : resolve())));
+function saveTo(outer: PluginStore, id: string, session: object): Promise<void> {
+  return new Promise((resolve, reject) => outer.set(id, session, (error) => (error ? reject(error) : resolve())));
 }
