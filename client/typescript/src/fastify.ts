@@ -12,7 +12,7 @@ import { watchHandlers } from "./fastify/handler-start.js";
 import { currentMiss, endUnresolved, type Miss, missOf, noteLoad } from "./fastify/misses.js";
 import { ExpectedWrites, isForWrapper } from "./fastify/outer-store.js";
 import { originalOf, type PluginSession, requestOf } from "./fastify/plugin.js";
-import { Visit } from "./fastify/visit.js";
+import { Visit, visitOf } from "./fastify/visit.js";
 import { ignoreEnded, wasJustRenewed } from "./renewal.js";
 import { requestScope } from "./request-scope.js";
 import { type Callback, notify } from "./store/callbacks.js";
@@ -29,7 +29,7 @@ const BASELINE_FIELD = "__sojournBaseline";
 export type SojournStoreOptions = Omit<StoreOptions, "previous">;
 
 /** Returns what a request has loaded. As a function, it is left out of JSON. */
-type Baseline = () => { stored: Stored; visit: Visit };
+type Baseline = () => Stored;
 
 /** The baselines of session objects that have been saved. */
 const lastSaved = new WeakMap<object, Stored>();
@@ -47,7 +47,7 @@ export class SojournStore {
     rejectUnknownOptions(rest);
     const framework = { isFieldName: (name: string) => name !== "__proto__", generationField: METADATA_FIELD };
     this.#repository = openRepository({ client, user, absoluteTimeoutMs }, framework);
-    watchHandlers();
+    watchHandlers(this);
   }
 
   get<Session>(id: string, callback: Callback<Session | null>): void {
@@ -69,7 +69,7 @@ export class SojournStore {
       const session = {
         ...visit.createMethods(stored),
         ...data,
-        [BASELINE_FIELD]: () => ({ stored, visit }),
+        [BASELINE_FIELD]: () => stored,
       };
       requestScope.run(visit, () => callback(null, session as Session));
     });
@@ -163,11 +163,11 @@ export class SojournStore {
 
 function noteSaved(data: SessionData, stored: Stored): void {
   lastSaved.set(originalOf(data), stored);
-  (data[BASELINE_FIELD] as Baseline | undefined)?.().visit.noteSaved(stored);
+  visitOf({ session: data as PluginSession })?.noteSaved(stored);
 }
 
 /** Applications copy fields into a regenerated session, and with them the baseline of the earlier one. */
 function baselineOf(id: string, data: SessionData): Stored | undefined {
-  const stored = lastSaved.get(originalOf(data)) ?? (data[BASELINE_FIELD] as Baseline | undefined)?.().stored;
+  const stored = lastSaved.get(originalOf(data)) ?? (data[BASELINE_FIELD] as Baseline | undefined)?.();
   return stored?.id === id ? stored : undefined;
 }

@@ -262,6 +262,8 @@ for (const [version, setup] of SETUPS) {
       "regenerate regenerate same": "same",
       "regenerate same save regenerate same": "same",
       "other save regenerate other": "other",
+      "reload endAll regenerate same": "same",
+      "reload other save regenerate other": "other",
       "regenerate reload same": "same",
       "keepFields reload keepFields keep": "same",
       "reload regenerate same destroyOld": "same",
@@ -271,8 +273,6 @@ for (const [version, setup] of SETUPS) {
       copyFields: "same",
       "copyFields destroy": "nobody",
     })) {
-      // Without the async context, that call is some other request's logout.
-      if (setup.isWrapped && plan.includes("destroyOld")) continue;
       const user = uniqueName();
       const browser = await browserWith(url, { user });
       const copy = browser.clone();

@@ -14,6 +14,7 @@ export interface PluginSession {
 
 export interface PluginRequest {
   session?: PluginSession | null;
+  sessionStore?: PluginStore;
   cookies?: Record<string, string | undefined> | null;
 }
 

@@ -38,6 +38,7 @@ interface Regenerated {
 
 /** Returns the visit of a session's request, given the session's `regenerate` method. */
 const visitsByMethod = new WeakMap<object, (session: PluginSession) => Visit>();
+const visitsByRequest = new WeakMap<object, Visit>();
 
 export function visitOf({ session }: PluginRequest): Visit | undefined {
   return session ? visitsByMethod.get(session.regenerate as object)?.(session) : undefined;
@@ -48,7 +49,7 @@ export class Visit implements RequestScope {
   readonly #queue = new OperationQueue();
   readonly #loaded: TrackedSession;
   #tracked: TrackedSession;
-  #request: object | undefined;
+  #isAssigned = false;
   #regenerated: Regenerated | undefined;
 
   constructor(
@@ -63,14 +64,12 @@ export class Visit implements RequestScope {
 
   /** Returns replacements for the methods of a session, which may have been loaded from `stored`. */
   createMethods(stored?: Stored): Record<"regenerate" | "destroy", SessionMethod> {
-    const others = new WeakMap<object, Visit>();
-    // Requests can share an async context or a load, but must never share a new ID.
+    const visits = new WeakMap<object, Visit>();
     const visitFor = (session: PluginSession): Visit => {
       const request = requestOf(session);
-      this.#request ??= request;
-      if (!stored || this.#request === request) return this;
-      const visit = others.get(request) ?? new Visit(this.repository, this.writes, stored);
-      others.set(request, visit);
+      if (!stored || !request) return this;
+      const visit = visits.get(request) ?? this.#assignTo(request, stored);
+      visits.set(request, visit);
       return visit;
     };
     const regenerate: SessionMethod = function (...args) {
@@ -86,6 +85,17 @@ export class Visit implements RequestScope {
       if (visit.#knows(session)) await visit.end(storeIdOf(session));
     });
     return { regenerate, destroy };
+  }
+
+  #assignTo(request: object, stored: Stored): Visit {
+    const earlier = visitsByRequest.get(request);
+    // A reload continues the request's visit, even if a wrapper has lost the async context.
+    if (earlier?.writes === this.writes && earlier.resolveOwnId(stored.id)) return earlier;
+    // Requests can share an async context or a load, but must never share a new ID.
+    const visit = this.#isAssigned ? new Visit(this.repository, this.writes, stored) : this;
+    visit.#isAssigned = true;
+    visitsByRequest.set(request, visit);
+    return visit;
   }
 
   #knows(session: PluginSession): boolean {
