@@ -5,6 +5,7 @@ mod batch;
 mod commands;
 mod error;
 mod host;
+mod node_logs;
 mod output;
 mod panics;
 mod plan_source;

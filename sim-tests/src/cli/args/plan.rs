@@ -44,6 +44,9 @@ pub(crate) struct ReplayArgs {
     /// Print every event: requests, responses, faults and state changes.
     #[arg(long)]
     pub(crate) verbose: bool,
+    /// Print the nodes' logs to standard error, for example `--logs sojourn_node=debug`. Full level only.
+    #[arg(long, value_name = "FILTER")]
+    pub(crate) logs: Option<tracing_subscriber::filter::Targets>,
 }
 
 /// The arguments of the `shrink` command, which reduces a failing simulation plan to a smaller one.

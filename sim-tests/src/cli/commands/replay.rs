@@ -7,13 +7,16 @@ use sojourn_sim::record::RunOutcome;
 
 use crate::cli::args::ReplayArgs;
 use crate::cli::error::CliError;
-use crate::cli::{output, plan_source};
+use crate::cli::{node_logs, output, plan_source};
 
 /// Describes the selected simulation, runs it, and reports whether an invariant was violated.
 pub(crate) fn run(args: &ReplayArgs) -> Result<(), CliError> {
     let plan = plan_source::plan_from_args(&args.plan)?;
     output::print_lines(prose::describe_plan(&plan));
     output::print_line("");
+    if let Some(filter) = &args.logs {
+        node_logs::print_to_stderr(filter.clone());
+    }
     let outcome = sojourn_sim::run(&plan, args.verbose);
     if let Ok(outcome) = &outcome {
         print_outcome(&plan, outcome);
