@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Shared};
 use http::{HeaderMap, Request};
 use hyper::body::{Body as HttpBody, Frame};
 use sojourn_base::status::Failure;
@@ -54,23 +54,23 @@ impl HttpServer {
         }
         let is_pipeline = path.ends_with("/Pipeline");
         let mut request = std::mem::take(request);
+        let revocation = self.watch_key(&client);
         // A pipeline that ends still applies its unread logouts, which may have been sent with a revoked key.
         if is_pipeline {
-            request = request.map(|body| self.end_when_key_revoked(&client, body));
+            request = request.map(|body| end_when_revoked(body, revocation.clone()));
         }
         let response = async { Ok(self.call_service(connection, &client, request).await) };
         let response = self.run_until_key_revoked(&client, response).await?;
         if response.body().is_end_stream() {
             return Ok(response);
         }
-        Ok(response.map(|body| self.end_when_key_revoked(&client, body)))
+        Ok(response.map(|body| end_when_revoked(body, revocation)))
     }
 
-    fn end_when_key_revoked(&self, client: &Client, body: Body) -> Body {
+    fn watch_key(&self, client: &Client) -> Revocation {
         let access_control = self.access_control.clone();
         let key = client.key.clone();
-        let key_revoked = async move { access_control.wait_until_api_key_revoked(&key).await }.boxed();
-        Body::new(RevocableBody(Some((body, key_revoked))))
+        async move { access_control.wait_until_api_key_revoked(&key).await.into_status() }.boxed().shared()
     }
 
     /// Calls a gRPC service as `client`.
@@ -87,10 +87,17 @@ impl HttpServer {
     }
 }
 
+/// Completes when an API key is revoked or expires. A request shares it with its response, so that both end together.
+type Revocation = Shared<BoxFuture<'static, Status>>;
+
+fn end_when_revoked(body: Body, revocation: Revocation) -> Body {
+    Body::new(RevocableBody(Some((body, revocation))))
+}
+
 /// A gRPC body that ends with an error as soon as the client's API key is revoked. A stream runs its
 /// requests only while its response is polled, so dropping the body stops them too, except for the logouts that
 /// it has already received.
-struct RevocableBody(Option<(Body, BoxFuture<'static, Failure>)>);
+struct RevocableBody(Option<(Body, Revocation)>);
 
 impl HttpBody for RevocableBody {
     type Data = Bytes;
@@ -100,10 +107,41 @@ impl HttpBody for RevocableBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let Some((body, key_revoked)) = &mut self.0 else { return Poll::Ready(None) };
-        let Poll::Ready(failure) = key_revoked.poll_unpin(cx) else { return Pin::new(body).poll_frame(cx) };
+        let Some((body, revocation)) = &mut self.0 else { return Poll::Ready(None) };
+        let status = if let Poll::Ready(status) = revocation.poll_unpin(cx) {
+            status
+        } else {
+            let frame = Pin::new(body).poll_frame(cx);
+            // If the request has just noticed the revocation, the service takes that for a normal end.
+            let Some(status) = revocation.peek() else { return frame };
+            status.clone()
+        };
         self.0 = None;
         let mut trailers = HeaderMap::new();
-        Poll::Ready(Some(failure.into_status().add_header(&mut trailers).map(|()| Frame::trailers(trailers))))
+        Poll::Ready(Some(status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::StreamExt;
+    use http_body_util::{BodyExt, StreamBody};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn response_fails_although_the_request_notices_the_revocation_first() {
+        let (revoke, revoked) = tokio::sync::oneshot::channel();
+        let revocation = revoked.map(Result::unwrap).boxed().shared();
+        let request = revocation.clone();
+        let service = async move {
+            revoke.send(Status::unauthenticated("expired")).unwrap();
+            request.await;
+            Ok::<Frame<Bytes>, Status>(Frame::trailers(HeaderMap::new()))
+        };
+        let mut response =
+            end_when_revoked(Body::new(StreamBody::new(service.into_stream().boxed())), revocation);
+        let trailers = response.frame().await.unwrap().unwrap().into_trailers().unwrap();
+        assert_eq!(trailers["grpc-message"], "expired");
     }
 }
