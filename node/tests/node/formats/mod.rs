@@ -10,8 +10,12 @@
 //! | 6 | 39dc828 | killed |
 //! | 7 | 08c6f67b, after it imported conflicting logins and a full user record from two of its regions | killed |
 //! | 8 | c76cfada | killed |
+//! | 9 | 56feca92 | restarted halfway and killed, so both the database and the log have changes |
+//! | 10 | 4f439e98, also with a sorted set of 300 members, of which one was removed | the same |
+//! | 11 | 3326b8da, also with two replicated API keys, of which the second was revoked | the same |
+//! | 12 | 7983501e, also with an erased user | the same |
 //!
-//! Each `data.tar.gz` is the data directory of node eu-1 from `sojourn up --regions eu --nodes 1`, with a
+//! Each `data.tar.gz` is the data directory of node eu-1 in the one-node cluster `dev`, with a
 //! cluster key of 32 bytes 0x5a. `sessions.json` lists the sessions created in it, and the time at which the
 //! node stopped.
 
@@ -23,6 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use sojourn_node::env::{Clock, Environment, SystemClock};
 use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
@@ -30,8 +35,10 @@ use sojourn_proto::directory::v1::{GetPolicyRequest, ListSessionsRequest};
 use sojourn_proto::session::v1 as pb;
 use tonic::Code;
 
+use crate::redis::redis_listen_config;
+use crate::support::RedisClient;
 use crate::support::nodes::{
-    TestCluster, assert_converged_and_stop, assert_rejected, set_attribute_request, text_value,
+    TestCluster, assert_converged_and_stop, assert_rejected, free_address, set_attribute_request, text_value,
     wait_for_stable_cluster,
 };
 use crate::support::shop::Shop;
@@ -104,8 +111,7 @@ async fn opens_format_8_without_data_loss() {
 #[tokio::test(flavor = "multi_thread")]
 async fn format_7_keeps_its_logouts_ends_its_conflicts_and_frees_a_full_user() {
     let (cluster, _, env) = restore_fixture_with_sessions("format_7");
-    let ids: Value =
-        serde_json::from_slice(&fs::read(fixture_dir("format_7").join("sessions.json")).unwrap()).unwrap();
+    let ids: Value = read_sessions("format_7");
     let mut shop = Shop::start(&cluster, env, 0, "").await;
     for (group, states) in [
         ("conflicting", &["login_conflict"; 2][..]),
@@ -121,6 +127,44 @@ async fn format_7_keeps_its_logouts_ends_its_conflicts_and_frees_a_full_user() {
     assert_eq!(shop.state(&ids["frequent"]).await, "everywhere");
     shop.assert_user_can_be_managed("frequent").await;
     shop.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn opens_formats_9_to_12_without_data_loss() {
+    for format in 9..=12 {
+        assert_opens_without_data_loss(&format!("format_{format}")).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn formats_10_to_12_keep_their_sorted_sets_api_keys_and_erasures() {
+    for format in 10..=12 {
+        let name = format!("format_{format}");
+        let (cluster, _, env) = restore_fixture_with_sessions(&name);
+        let ids: Value = read_sessions(&name);
+        let address = free_address();
+        let mut shop = Shop::start(&cluster, env, 0, &redis_listen_config(&address)).await;
+        let ranking =
+            [("ZCARD ranking", "299"), ("ZRANGE ranking 6 7", "m6 m8"), ("ZSCORE ranking m299", "299")];
+        RedisClient::connect(&address).await.assert_replies(&ranking).await;
+        if format >= 12 {
+            assert_eq!(shop.state(&ids["erased"]).await, "erased");
+            assert!(shop.listed("eve").await.is_empty());
+        }
+        if format >= 11 {
+            let request = json!({ "namespace": "shop", "sessionId": ids["rich"] });
+            for (index, status) in [200, 401].into_iter().enumerate() {
+                let key = ids["api_keys"][index].as_str().unwrap();
+                let response = shop.http.call(key, "session.v1.SessionService/Get", &request).await.unwrap();
+                assert_eq!(response.status(), status, "{name}: {}", response.body());
+            }
+        }
+        shop.stop().await;
+    }
+}
+
+fn read_sessions<T: DeserializeOwned>(format: &str) -> T {
+    serde_json::from_slice(&fs::read(fixture_dir(format).join("sessions.json")).unwrap()).unwrap()
 }
 
 fn fixture_dir(format: &str) -> PathBuf {
@@ -139,8 +183,7 @@ fn restore_fixture(format: &str, stopped_at_ms: u64) -> (TestCluster, Environmen
 
 /// Restores a fixture and also returns the sessions listed in its `sessions.json`.
 fn restore_fixture_with_sessions(format: &str) -> (TestCluster, FixtureSessions, Environment) {
-    let sessions: FixtureSessions =
-        serde_json::from_slice(&fs::read(fixture_dir(format).join("sessions.json")).unwrap()).unwrap();
+    let sessions: FixtureSessions = read_sessions(format);
     let (cluster, env) = restore_fixture(format, sessions.stopped_at_ms);
     (cluster, sessions, env)
 }
