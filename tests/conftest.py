@@ -17,6 +17,7 @@ def pytest_addoption(parser):
     debug_build = Path(__file__).resolve().parents[1] / "target/debug"
     add("--binaries", type=Path, default=debug_build, metavar="DIR", help="the directory of sojourn and sojournd")
     add("--old-binaries", type=Path, metavar="DIR", help="the binaries of the release to upgrade from")
+    add("--legacy-binaries", type=Path, metavar="DIR", help="the binaries of 08c6f67b, whose data needs a migration")
     add("--old-package", type=Path, metavar="FILE", help="systemd: the Debian package to upgrade from")
     add("--screenshots", type=Path, metavar="DIR", help="console: save screenshots in this directory")
     add("--seed", type=int, default=0, help="redis_contract: the first seed of the differential test")
@@ -50,6 +51,18 @@ def binaries(pytestconfig):
         assert (directory / name).exists(), f"{directory} has no {name}: build it, or pass --binaries"
     os.environ["PATH"] = f"{directory}:{os.environ['PATH']}"
     return directory
+
+
+@pytest.fixture(scope="session")
+def old_binaries(pytestconfig):
+    """The previous release, which shares a cluster with the build under test."""
+    return (pytestconfig.option.old_binaries or pytest.skip("this needs --old-binaries")).resolve()
+
+
+@pytest.fixture(scope="session")
+def legacy_binaries(pytestconfig):
+    """An earlier release, whose data must open."""
+    return (pytestconfig.option.legacy_binaries or pytest.skip("this needs --legacy-binaries")).resolve()
 
 
 @pytest.fixture(scope="module")

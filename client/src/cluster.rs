@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
 use sojourn_proto::cluster::v1::region_service_client::RegionServiceClient;
+use sojourn_proto::cluster::v1::upgrade_service_client::UpgradeServiceClient;
 use sojourn_proto::cluster::v1::{
-    ChangeNodesResponse, GetLayoutRequest, GetStatusRequest, GetStatusResponse, Layout, ListMembersRequest,
-    ListMembersResponse, NodeChange, NodeChangePlan, ServeAloneRequest, ServeAloneResponse,
-    SetLogFilterRequest,
+    ChangeNodesResponse, FinalizeUpgradeRequest, FinalizeUpgradeResponse, GetLayoutRequest, GetStatusRequest,
+    GetStatusResponse, Layout, ListMembersRequest, ListMembersResponse, NodeChange, NodeChangePlan,
+    ServeAloneRequest, ServeAloneResponse, SetLogFilterRequest,
 };
 use tonic::{Request, Response, Status};
 
@@ -51,6 +52,16 @@ impl Client {
     pub async fn serve_alone(&self, address: &str) -> Result<ServeAloneResponse, Error> {
         let mut node = RegionServiceClient::new(self.inner.channel_for_address(address));
         self.await_with_request_timeout(node.serve_alone(ServeAloneRequest {})).await
+    }
+
+    /// Finalizes an upgrade through the node at `address`. Afterward, no node can return to the previous release.
+    ///
+    /// # Errors
+    /// The reason `NODE_CHANGE_REFUSED` means that a member is unreachable or not upgraded, and that nothing has
+    /// changed. After any other error, the nodes may still finish. It is safe to retry.
+    pub async fn finalize_upgrade(&self, address: &str) -> Result<FinalizeUpgradeResponse, Error> {
+        let mut node = UpgradeServiceClient::new(self.inner.channel_for_address(address));
+        self.await_with_request_timeout(node.finalize_upgrade(FinalizeUpgradeRequest {})).await
     }
 
     /// Lists the cluster's nodes, as known to the node that responds.

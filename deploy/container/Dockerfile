@@ -4,7 +4,8 @@
 FROM rust:1-bookworm AS files
 WORKDIR /source
 COPY . .
-RUN cargo build --profile dist --locked --bins && deploy/container/files target/dist /
+# Git reads the commit only from a repository that has this directory.
+RUN mkdir -p .git/objects && cargo build --profile dist --locked --bins && deploy/container/files target/dist /
 
 # deploy/container/build replaces the stage above with prebuilt binaries.
 FROM scratch AS base

@@ -12,7 +12,7 @@ use sojourn_base::env::Environment;
 use sojourn_base::security::{ClusterKey, NodeTls};
 use sojourn_base::telemetry::LoggingHandle;
 use sojourn_base::transport::TlsChannels;
-use sojourn_config::{Config, ConfigExtensions};
+use sojourn_config::internal::Settings;
 use sojourn_http::HttpPortFiles;
 use sojourn_membership::{MembershipError, fetch_key_fingerprints};
 use sojourn_service::access::Grants;
@@ -40,8 +40,7 @@ pub(crate) enum Permissions {
 /// # Errors
 /// Returns every problem that was found, with advice on how to fix it.
 pub(crate) async fn check_node_setup(
-    config: &Config,
-    extensions: &ConfigExtensions,
+    config: &Settings,
     permissions: Permissions,
     report: impl Fn(String),
 ) -> Result<(), RunError> {
@@ -98,8 +97,8 @@ pub(crate) async fn check_node_setup(
         Err(error) => problems.push(error.to_string()),
     }
     problems.extend(tls.as_ref().err().map(ToString::to_string));
-    if extensions.api.has_own_certificate() {
-        problems.extend(OperationsTls::load(config, &extensions.api).err().map(|error| error.to_string()));
+    if config.api.has_own_certificate() {
+        problems.extend(OperationsTls::load(config).err().map(|error| error.to_string()));
     }
     let unwritable = find_unwritable_paths(config);
     match permissions {
@@ -134,7 +133,7 @@ pub(crate) async fn check_node_setup(
 
 /// Returns a warning if the node's certificate is a systemd credential, which never changes while the node
 /// runs.
-pub(crate) fn systemd_credential_warning(config: &Config) -> Option<String> {
+pub(crate) fn systemd_credential_warning(config: &Settings) -> Option<String> {
     config.tls.cert_file.starts_with("/run/credentials").then(|| {
         "tls.cert_file is a systemd credential, so a renewed certificate takes effect only after a restart; to \
          reload certificates, refer to the files in /etc/sojourn/tls instead"
@@ -142,7 +141,7 @@ pub(crate) fn systemd_credential_warning(config: &Config) -> Option<String> {
     })
 }
 
-fn find_unwritable_paths(config: &Config) -> Vec<String> {
+fn find_unwritable_paths(config: &Settings) -> Vec<String> {
     let mut problems = Vec::new();
     let data_dir = &config.node.data_dir;
     if let Err(error) = check_data_directory(data_dir) {
@@ -188,7 +187,7 @@ fn check_directory_is_writable(dir: &Path) -> io::Result<()> {
 }
 
 /// Binds each configured port briefly, and describes those that the node could not bind.
-fn find_unusable_ports(config: &Config) -> Vec<String> {
+fn find_unusable_ports(config: &Settings) -> Vec<String> {
     let is_in_use = |error: &io::Error| error.kind() == ErrorKind::AddrInUse;
     // If the gRPC port is in use, the node is probably running and has bound the other ports itself.
     let is_running = TcpListener::bind(&config.node.listen).is_err_and(|error| is_in_use(&error));
@@ -214,7 +213,7 @@ fn find_unusable_ports(config: &Config) -> Vec<String> {
 /// Checks that the seed nodes have the same cluster key as this node, by comparing key fingerprints. Passes
 /// progress messages to `report`, and returns an error message for each seed whose key differs.
 async fn compare_cluster_key_with_seeds(
-    config: &Config,
+    config: &Settings,
     key: &ClusterKey,
     channels: TlsChannels,
     report: impl Fn(String),

@@ -1,4 +1,4 @@
-//! Deprecated names from earlier releases. Each public module re-exports its namesake here.
+//! Adapters for the released [`sojourn_config::Config`], and deprecated names. Each public module re-exports its namesake here.
 
 #![allow(deprecated, reason = "deprecated items refer to each other")]
 
@@ -17,7 +17,7 @@ pub(crate) mod recover {
     use sojourn_config::Config;
     use sojourn_storage::store::Store;
 
-    use crate::recover::recover_from_lost_raft_majority;
+    use crate::recover::recover_stopped_node;
     use crate::run::RunError;
 
     #[deprecated(note = "renamed to `recover_from_lost_raft_majority`")]
@@ -30,6 +30,19 @@ pub(crate) mod recover {
     ) -> Result<String, RunError> {
         recover_from_lost_raft_majority(config, env, store, lost).await
     }
+
+    /// Removes the `lost` nodes from the Raft state of this stopped node, and returns a report for the operator.
+    ///
+    /// # Errors
+    /// Fails if the recovery is unsafe or unnecessary, or if the disk fails.
+    pub async fn recover_from_lost_raft_majority(
+        config: &Config,
+        env: &Environment,
+        store: Arc<dyn Store>,
+        lost: &[String],
+    ) -> Result<String, RunError> {
+        recover_stopped_node(&config.into(), env, store, lost).await
+    }
 }
 
 pub(crate) mod run {
@@ -40,7 +53,8 @@ pub(crate) mod run {
     use sojourn_config::Config;
     use sojourn_storage::store::Store;
 
-    use crate::run::{ProcessContext, RunError, run_in_process};
+    use crate::internal::run_node;
+    use crate::run::{ProcessContext, RunError};
 
     #[deprecated(note = "renamed to `ProcessContext`")]
     #[doc(hidden)]
@@ -56,6 +70,33 @@ pub(crate) mod run {
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), RunError> {
         run_in_process(process, config, env, store, shutdown).await
+    }
+
+    /// Runs a node until `shutdown` completes or a fatal error occurs.
+    ///
+    /// # Errors
+    /// Returns the error that prevented the node from starting, or that stopped it.
+    pub async fn run(
+        config: Config,
+        env: Environment,
+        store: Arc<dyn Store>,
+        shutdown: impl Future<Output = ()>,
+    ) -> Result<(), RunError> {
+        run_in_process(&ProcessContext::default(), config, env, store, shutdown).await
+    }
+
+    /// Runs a node like [`run`], and shares its readiness, metrics and console through `process`.
+    ///
+    /// # Errors
+    /// Returns the error that prevented the node from starting, or that stopped it.
+    pub async fn run_in_process(
+        process: &ProcessContext,
+        config: Config,
+        env: Environment,
+        store: Arc<dyn Store>,
+        shutdown: impl Future<Output = ()>,
+    ) -> Result<(), RunError> {
+        run_node(process, (&config).into(), env, store, shutdown).await
     }
 }
 

@@ -12,7 +12,7 @@ use futures::FutureExt;
 use sojourn_base::env::Environment;
 use sojourn_base::security::ClusterKey;
 use sojourn_base::telemetry::{LoggingHandle, available_cpu_cores};
-use sojourn_config::{Config, ExtendedConfig};
+use sojourn_config::internal::Settings;
 use sojourn_model::tokens::TokenIssuer;
 use sojourn_storage::store::{EncryptedStore, SledStore, Store, check_and_upgrade_format_version};
 use tokio::runtime::Runtime;
@@ -23,7 +23,7 @@ use crate::check::Permissions;
 use crate::file_permissions::{self, PermissionsError};
 use crate::http_server::OperationsTls;
 use crate::memory_budget::MemoryBudget;
-use crate::recover::recover_from_lost_raft_majority;
+use crate::recover::recover_stopped_node;
 use crate::recovery_request::{RecoveryRequestError, RecoveryRequests};
 use crate::run::{DaemonResources, ProcessContext, run_with_resources};
 use crate::run_error::RunError;
@@ -39,7 +39,7 @@ const SLOW_OPEN_DURATION: Duration = Duration::from_secs(1);
 
 /// The Sojourn server. Runs one node of a cluster.
 #[derive(Debug, Parser)]
-#[command(name = "sojournd", version)]
+#[command(name = "sojournd", version = sojourn_base::internal::version_and_commit())]
 struct DaemonArguments {
     /// Path to the TOML configuration file.
     #[arg(long, value_name = "FILE", required_unless_present = "print_default_config")]
@@ -162,7 +162,7 @@ fn dispatch(arguments: &DaemonArguments) -> Result<ExitCode, DaemonError> {
     let outcome = run_command(arguments);
     // A recovery that was rejected has opened the database too, and may have created files.
     if arguments.recover_majority
-        && let Some(config) = arguments.config.as_deref().and_then(|path| Config::read(path).ok())
+        && let Some(config) = arguments.config.as_deref().and_then(|path| Settings::read(path).ok())
     {
         file_permissions::restore_data_directory_owner(&config.node.data_dir)?;
     }
@@ -178,20 +178,19 @@ fn print_error(error: &DaemonError) {
 #[allow(clippy::print_stdout, reason = "it is what was asked for")]
 fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
     if arguments.print_default_config {
-        print!("{}", ExtendedConfig::default_toml());
+        print!("{}", Settings::default_toml());
         return Ok(());
     }
     let Some(path) = &arguments.config else { return Ok(()) };
-    let ExtendedConfig { base: mut config, extensions } = ExtendedConfig::read(path)?;
+    let mut config = Settings::read(path)?;
     if arguments.health {
         return build_runtime()?
-            .block_on(health_check::check_node_ready(&config.api.health_listen, extensions.api.uses_tls()))
+            .block_on(health_check::check_node_ready(&config.api.health_listen, config.api.uses_tls()))
             .map_err(RunError::Health);
     }
     if arguments.check {
         let permissions = if arguments.inside_unit { Permissions::Service } else { Permissions::Caller };
-        let check =
-            check::check_node_setup(&config, &extensions, permissions, |message| println!("{message}"));
+        let check = check::check_node_setup(&config, permissions, |message| println!("{message}"));
         build_runtime()?.block_on(check)?;
         println!("{} is valid", path.display());
         return Ok(());
@@ -227,10 +226,10 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
         .shared();
         if arguments.recover_majority {
             let store = open_encrypted_store(&config, &env)?;
-            println!("{}", recover_from_lost_raft_majority(&config, &env, store, &arguments.lost).await?);
+            println!("{}", recover_stopped_node(&config, &env, store, &arguments.lost).await?);
             return Ok(());
         }
-        let tls = OperationsTls::load(&config, &extensions.api)?;
+        let tls = OperationsTls::load(&config)?;
         let Some(store) = open_store_or_stop(&config, tls.as_ref(), &process, &env, shutdown.clone()).await?
         else {
             return Ok(());
@@ -248,7 +247,6 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
         let connections_max = config.api.http_connections_max;
         let routes = build_operations_http_router(&config, &process, &env)?;
         let spawn = env.spawn.clone();
-        let config = ExtendedConfig { base: config, extensions };
         let resources = DaemonResources {
             memory_budget: Some(memory_budget),
             operations_certificate: tls.as_ref().map(|tls| tls.certificate.clone()),
@@ -289,7 +287,7 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
 /// Builds the router for the operations port, which serves health probes, metrics, the token
 /// endpoints and the web console.
 fn build_operations_http_router(
-    config: &Config,
+    config: &Settings,
     process: &ProcessContext,
     env: &Environment,
 ) -> Result<axum::Router, RunError> {
@@ -318,7 +316,7 @@ fn build_runtime() -> Result<Runtime, RunError> {
 /// Opens the store. A repair or a migration can take minutes, during which supervisors must see that the process is
 /// alive. Returns `None` after a shutdown request, which is safe because both recover from any interruption.
 async fn open_store_or_stop(
-    config: &Config,
+    config: &Settings,
     tls: Option<&OperationsTls>,
     process: &ProcessContext,
     env: &Environment,
@@ -369,7 +367,7 @@ async fn open_store_or_stop(
 }
 
 /// Opens the database in the data directory, and wraps it in a store that encrypts data at rest.
-fn open_encrypted_store(config: &Config, env: &Environment) -> Result<Arc<dyn Store>, RunError> {
+fn open_encrypted_store(config: &Settings, env: &Environment) -> Result<Arc<dyn Store>, RunError> {
     let key = ClusterKey::read(&config.keys.cluster_key_file)?;
     let sled = SledStore::open(&config.node.data_dir, config.store.clone())?;
     check_and_upgrade_format_version(&*sled)?;

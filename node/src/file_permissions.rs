@@ -7,7 +7,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use sojourn_config::ExtendedConfig;
+use sojourn_config::internal::Settings;
 
 const ROOT_ID: u32 = 0;
 
@@ -51,12 +51,12 @@ pub(crate) fn grant_read_access(
     };
     // Do this even if the configuration is invalid, so that the node can read it and report why.
     grant(config_file)?;
-    let config = ExtendedConfig::read(config_file).map_err(|_| invalid_config())?;
+    let config = Settings::read(config_file).map_err(|_| invalid_config())?;
     input_files(&config).into_iter().try_for_each(|file| grant(file))
 }
 
 /// Returns every file that the node reads. Unset settings yield an empty path.
-fn input_files(ExtendedConfig { base: config, extensions }: &ExtendedConfig) -> Vec<&PathBuf> {
+fn input_files(config: &Settings) -> Vec<&PathBuf> {
     let mut files = vec![
         &config.tls.cert_file,
         &config.tls.key_file,
@@ -66,8 +66,8 @@ fn input_files(ExtendedConfig { base: config, extensions }: &ExtendedConfig) -> 
         &config.keys.previous_disk_key_file,
         &config.keys.id_key_file,
         &config.api.console_password_file,
-        &extensions.api.health_cert_file,
-        &extensions.api.health_key_file,
+        &config.api.health_cert_file,
+        &config.api.health_key_file,
         &config.access.grants_file,
         &config.access.api_keys_file,
         &config.http.cert_file,

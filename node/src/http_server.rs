@@ -18,7 +18,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use sojourn_base::env::{Connection, Spawn};
 use sojourn_base::security::ServerCertificate;
 use sojourn_base::transport::{ConnectionSlot, LogoutTasks, LruConnectionSlots, WriteTimeoutStream};
-use sojourn_config::{ApiExtensions, Config};
+use sojourn_config::internal::Settings;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt;
@@ -48,7 +48,8 @@ pub(crate) struct OperationsTls {
 
 impl OperationsTls {
     /// Loads the port's certificate. Returns `None` if the port is disabled or does not use TLS.
-    pub(crate) fn load(config: &Config, api: &ApiExtensions) -> Result<Option<Self>, RunError> {
+    pub(crate) fn load(config: &Settings) -> Result<Option<Self>, RunError> {
+        let api = &config.api;
         if config.api.health_listen.is_empty() || !api.uses_tls() {
             return Ok(None);
         }

@@ -13,6 +13,7 @@
 
 mod admission;
 mod check;
+mod cluster_record;
 mod compat;
 pub mod console;
 pub mod daemon;
@@ -21,6 +22,8 @@ mod file_permissions;
 mod health_check;
 mod http_port;
 mod http_server;
+#[doc(hidden)]
+pub mod internal;
 mod memory_budget;
 mod old_snapshot;
 mod open_files;
@@ -35,6 +38,7 @@ mod setting_digests;
 mod supervisor;
 mod systemd_unit;
 mod token_endpoints;
+mod upgrade_state;
 mod workers;
 
 pub use sojourn_base::{env, security, status, telemetry, transport};
@@ -46,8 +50,6 @@ pub use sojourn_model::injected_bugs;
 pub use sojourn_model::{directory, feed, placement, session, tokens};
 pub use sojourn_redis as redis;
 pub use sojourn_replication as replication;
-#[doc(hidden)]
-pub use sojourn_service::readiness::fault_label;
 pub use sojourn_service::{access, audit, coordinator, service};
 pub use sojourn_storage::{engine, store};
 

@@ -7,5 +7,6 @@
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> std::process::ExitCode {
+    sojourn_node::internal::set_commit(sojourn_commit::commit!());
     sojourn_node::daemon::main()
 }

@@ -1,6 +1,6 @@
 //! Prevents client connections from using up the file descriptors that storage and replication need.
 
-use sojourn_config::Config;
+use sojourn_config::internal::Settings;
 
 /// The lowest value to which a port's connection limit is reduced when the process has too few file
 /// descriptors.
@@ -8,7 +8,7 @@ const CONNECTION_LIMIT_FLOOR: usize = 16;
 
 /// Raises the process's open file limit as far as the operating system allows. Then lowers the configured
 /// connection limits if they need more file descriptors than that.
-pub(crate) fn fit_connections_to_open_file_limit(config: &mut Config) {
+pub(crate) fn fit_connections_to_open_file_limit(config: &mut Settings) {
     if let Some(limit) = raise_open_file_limit()
         && scale_down_connection_limits(config, limit)
     {
@@ -40,7 +40,7 @@ fn raise_open_file_limit() -> Option<usize> {
 
 /// Reduces the connection limits of all ports by the same factor, so that they fit in `open_files_max` file
 /// descriptors. Returns whether a reduction was necessary.
-fn scale_down_connection_limits(config: &mut Config, open_files_max: usize) -> bool {
+fn scale_down_connection_limits(config: &mut Settings, open_files_max: usize) -> bool {
     let mut limits = vec![&mut config.transport.connections_max];
     limits.extend((!config.redis.listen.is_empty()).then_some(&mut config.redis.connections_max));
     limits.extend((!config.http.listen.is_empty()).then_some(&mut config.http.connections_max));
@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn lowers_limits_only_if_they_exceed_open_file_limit() {
-        let mut config = Config::parse(&Config::default_toml()).unwrap();
+        let mut config = Settings::parse(&Settings::default_toml()).unwrap();
         config.redis.listen = "127.0.0.1:1".to_owned();
         config.api.health_listen = "127.0.0.1:2".to_owned();
         let mut fitted = |open_files_max| {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sojourn_base::telemetry::Readiness;
 use sojourn_replication::Replication;
-use sojourn_service::readiness::Verdict;
+use sojourn_service::internal::readiness::Verdict;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use sojourn_base::env::Environment;
 use sojourn_base::security::NodeTls;
 use sojourn_base::transport::{ExpectedPeerIdentity, PeerChannels, TlsChannels};
-use sojourn_config::Config;
+use sojourn_config::internal::Settings;
 use sojourn_membership::recovery::{
     LostNodesAndPartitions, RecoveryError, RecoveryPeerStatus, SurvivorRaftState,
 };
@@ -22,7 +22,6 @@ use sojourn_storage::store::Store;
 
 use crate::run_error::RunError;
 
-#[doc(hidden)]
 pub use crate::compat::recover::*;
 
 /// Recovers a cluster that has permanently lost its Raft majority, by removing the nodes named in `lost` from
@@ -31,8 +30,8 @@ pub use crate::compat::recover::*;
 ///
 /// # Errors
 /// Fails if recovery from this node is not allowed. The data directory is unchanged in that case.
-pub async fn recover_from_lost_raft_majority(
-    config: &Config,
+pub(crate) async fn recover_stopped_node(
+    config: &Settings,
     env: &Environment,
     store: Arc<dyn Store>,
     lost: &[String],
@@ -47,7 +46,7 @@ pub async fn recover_from_lost_raft_majority(
 
 /// Performs the recovery, and describes what was lost.
 pub(crate) async fn recover(
-    config: &Config,
+    config: &Settings,
     env: &Environment,
     store: Arc<dyn Store>,
     lost: &[String],
@@ -60,7 +59,7 @@ pub(crate) async fn recover(
 /// Checks that the recovery is allowed, without writing to the store. Returns this node's Raft state, and the status
 /// of each peer that responded.
 pub(crate) async fn check_recovery(
-    config: &Config,
+    config: &Settings,
     env: &Environment,
     store: Arc<dyn Store>,
     lost: &[String],

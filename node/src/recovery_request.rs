@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_base::env::Environment;
-use sojourn_config::Config;
+use sojourn_config::internal::Settings;
 use sojourn_membership::MembershipError;
 use sojourn_membership::recovery::RecoveryError;
 use sojourn_storage::store::Store;
@@ -92,7 +92,7 @@ impl RecoveryRequests {
     /// process. Call this before Raft starts.
     pub(crate) async fn start(
         self,
-        config: &Config,
+        config: &Settings,
         env: &Environment,
         store: &Arc<dyn Store>,
         restart: CancellationToken,
@@ -112,7 +112,7 @@ impl RecoveryRequests {
     }
 
     /// Rejects requests until one passes the checks.
-    async fn wait_for_valid(&self, config: &Config, env: &Environment, store: &Arc<dyn Store>) {
+    async fn wait_for_valid(&self, config: &Settings, env: &Environment, store: &Arc<dyn Store>) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let Some(lost) = self.pending() else { continue };
@@ -123,7 +123,7 @@ impl RecoveryRequests {
         }
     }
 
-    async fn run_pending(&self, config: &Config, env: &Environment, store: &Arc<dyn Store>) {
+    async fn run_pending(&self, config: &Settings, env: &Environment, store: &Arc<dyn Store>) {
         let Some(lost) = self.pending() else { return };
         self.respond(recover(config, env, store.clone(), &lost).await.map(|losses| {
             format!(

@@ -11,8 +11,8 @@ use sojourn_base::env::Environment;
 use sojourn_base::security::{
     CERTIFICATE_EXPIRY_WARNING_DAYS, NodeTls, PasswordStore, ServerCertificate, TlsFiles,
 };
-use sojourn_config::{Config, ConfigExtensions};
-use sojourn_grpc::SettingsMonitor;
+use sojourn_config::internal::Settings;
+use sojourn_grpc::internal::SettingsMonitor;
 use sojourn_service::access::{AccessControl, ApiKeyFile, Grants};
 use tokio::sync::Notify;
 use tower::BoxError;
@@ -40,7 +40,7 @@ impl WatchedFileHashes {
     /// Hashes the files that `config` names. Call this before loading the files, so
     /// that a change between hashing and loading is not missed: the next poll sees a different hash and
     /// reloads the file.
-    pub(crate) fn from_config(config: &Config, extensions: &ConfigExtensions) -> Self {
+    pub(crate) fn from_config(config: &Settings) -> Self {
         let TlsFiles { cert_file, key_file, ca_file, crl_file } = &config.tls;
         Self {
             tls_files_hash: hash_files([cert_file, key_file, ca_file].into_iter().chain(crl_file)),
@@ -48,8 +48,8 @@ impl WatchedFileHashes {
             api_keys_file_hash: hash_files([&config.access.api_keys_file]),
             http_certificate_hash: hash_files([&config.http.cert_file, &config.http.key_file]),
             operations_certificate_hash: hash_files([
-                &extensions.api.health_cert_file,
-                &extensions.api.health_key_file,
+                &config.api.health_cert_file,
+                &config.api.health_key_file,
             ]),
         }
     }
@@ -80,8 +80,7 @@ fn check_validity_period(path: &Path, now_ms: u64) -> Result<(), BoxError> {
 
 /// The background task that reloads certificates, access grants and passwords when their files change.
 pub(crate) struct CredentialReloader {
-    pub(crate) config: Config,
-    pub(crate) extensions: ConfigExtensions,
+    pub(crate) config: Settings,
     pub(crate) env: Environment,
     pub(crate) tls: NodeTls,
     pub(crate) access_control: Arc<AccessControl>,
@@ -111,18 +110,15 @@ impl CredentialReloader {
                 tokio::time::timeout(FILE_CHANGE_POLL_INTERVAL, reloader.reload_notify.notified())
                     .await
                     .is_ok();
-            let mut current = reloader
-                .run_on_blocking_thread(|this| WatchedFileHashes::from_config(&this.config, &this.extensions))
-                .await?;
+            let mut current =
+                reloader.run_on_blocking_thread(|this| WatchedFileHashes::from_config(&this.config)).await?;
             let mut previous = loaded;
             // Wait until two consecutive reads agree, so that a partially written file is not loaded.
             while current != previous && !is_requested {
                 tokio::time::sleep(RELOAD_DEBOUNCE_INTERVAL).await;
                 previous = current;
                 current = reloader
-                    .run_on_blocking_thread(|this| {
-                        WatchedFileHashes::from_config(&this.config, &this.extensions)
-                    })
+                    .run_on_blocking_thread(|this| WatchedFileHashes::from_config(&this.config))
                     .await?;
             }
             reloader
@@ -160,7 +156,7 @@ impl CredentialReloader {
         let has_changed = current.operations_certificate_hash != loaded.operations_certificate_hash;
         self.reload_certificate(
             "api.health_cert_file",
-            &self.extensions.api.health_cert_file,
+            &self.config.api.health_cert_file,
             has_changed,
             self.operations_certificate.as_deref(),
         );
@@ -188,7 +184,7 @@ impl CredentialReloader {
         self.tls.replace_certificates(&renewed);
         self.digests.lock().set_trust(&renewed);
         if let Some(certificate) = &self.operations_certificate
-            && !self.extensions.api.has_own_certificate()
+            && !self.config.api.has_own_certificate()
         {
             certificate.reload()?;
         }

@@ -14,17 +14,19 @@ use sojourn_base::transport::{
     ClientBufferBudget, PeerChannels, SharedListener, TlsChannels, TransportError,
     serve_until_future_completes, serve_with_admission_policy, startup_routes,
 };
-use sojourn_config::{Config, ConfigExtensions, ExtendedConfig, MinorityPolicy};
-use sojourn_grpc::{ApiDependencies, GrpcApi, Metrics, StreamShutdown, TokenEndpoints};
-use sojourn_http::HttpServerDependencies;
+use sojourn_config::internal::Settings;
+use sojourn_grpc::internal::GrpcApiInputs;
+use sojourn_grpc::{GrpcApi, Metrics, StreamShutdown, TokenEndpoints};
+use sojourn_http::internal::HttpServerInputs;
+use sojourn_membership::internal::start_membership_service;
 use sojourn_membership::{LocalNode, MembershipHandle, StartupService};
 use sojourn_model::tokens::TokenIssuer;
 use sojourn_redis::{RedisListener, RedisServer, RedisServerDependencies};
 use sojourn_replication::Replication;
 use sojourn_service::access::{AccessControl, Grants};
 use sojourn_service::audit::AuditLog;
-use sojourn_service::service::keys::RedisKeySettings;
-use sojourn_service::service::support::SupportService;
+use sojourn_service::internal::RedisKeySettings;
+use sojourn_service::internal::support::SupportService;
 use sojourn_storage::engine::{Engine, EngineConfig};
 use sojourn_storage::store::Store;
 use tokio::sync::Notify;
@@ -38,12 +40,10 @@ use crate::readiness::apply_verdicts;
 use crate::reload::{CredentialReloader, WatchedFileHashes};
 pub use crate::run_error::RunError;
 use crate::setting_digests::SettingDigests;
-use crate::workers::supervise_workers;
 
-#[doc(hidden)]
 pub use crate::compat::run::*;
 
-use crate::{http_port, old_snapshot};
+use crate::{cluster_record, http_port, old_snapshot};
 
 /// How long to wait during shutdown for idle connections to close.
 const IDLE_CONNECTION_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -71,17 +71,12 @@ pub struct ProcessContext {
     pub disk_failed: CancellationToken,
 }
 
-/// Runs a node until `shutdown` completes or a fatal error occurs.
-///
-/// # Errors
-/// Returns the error that prevented the node from starting, or that stopped it.
-pub async fn run(
-    config: Config,
-    env: Environment,
-    store: Arc<dyn Store>,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), RunError> {
-    run_in_process(&ProcessContext::default(), config, env, store, shutdown).await
+/// What a node has only if it runs as `sojournd`, with the process to itself.
+#[derive(Default)]
+pub(crate) struct DaemonResources {
+    pub(crate) memory_budget: Option<MemoryBudget>,
+    /// The certificate of the operations port, which the node reloads.
+    pub(crate) operations_certificate: Option<Arc<ServerCertificate>>,
 }
 
 /// Runs a node until `shutdown` completes or a fatal error occurs, and shares its readiness, metrics and
@@ -96,52 +91,17 @@ pub async fn run(
 ///
 /// # Errors
 /// Returns the error that prevented the node from starting, or that stopped it.
-pub async fn run_in_process(
-    process: &ProcessContext,
-    config: Config,
-    env: Environment,
-    store: Arc<dyn Store>,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), RunError> {
-    run_extended(process, config.into(), env, store, shutdown).await
-}
-
-/// Unstable. Runs a node like [`run_in_process`], including the settings that [`Config`] has no field for.
-///
-/// # Errors
-/// Returns the error that prevented the node from starting, or that stopped it.
-#[doc(hidden)]
-pub async fn run_extended(
-    process: &ProcessContext,
-    config: ExtendedConfig,
-    env: Environment,
-    store: Arc<dyn Store>,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), RunError> {
-    run_with_resources(process, DaemonResources::default(), config, supervise_workers(env), store, shutdown)
-        .await
-}
-
-/// What a node has only if it runs as `sojournd`, with the process to itself.
-#[derive(Default)]
-pub(crate) struct DaemonResources {
-    pub(crate) memory_budget: Option<MemoryBudget>,
-    /// The certificate of the operations port, which the node reloads.
-    pub(crate) operations_certificate: Option<Arc<ServerCertificate>>,
-}
-
-/// Runs a node like [`run_in_process`].
 pub(crate) async fn run_with_resources(
     process: &ProcessContext,
     DaemonResources { memory_budget, operations_certificate }: DaemonResources,
-    ExtendedConfig { base: config, extensions }: ExtendedConfig,
+    config: Settings,
     env: Environment,
     store: Arc<dyn Store>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
     config.validate()?;
     // Hash the files before loading them, so that the reloader notices a change in between.
-    let file_hashes = WatchedFileHashes::from_config(&config, &extensions);
+    let file_hashes = WatchedFileHashes::from_config(&config);
     // It was loaded before the database was opened, and may have been renewed since.
     operations_certificate.as_deref().map(ServerCertificate::reload).transpose()?;
     let key = ClusterKey::read(&config.keys.cluster_key_file)?;
@@ -172,11 +132,11 @@ pub(crate) async fn run_with_resources(
         access_control.replace_api_keys(&keys);
     }
     let listener = SharedListener::new(listener);
-    let setting_digests = SettingDigests::new(&config, &extensions, &key, &tls)?;
+    let setting_digests = SettingDigests::new(&config, &key, &tls)?;
     let startup_service = StartupService::default();
     // Boxed because the wrapper below would otherwise hold several copies of this large future.
     let start = Box::pin(RunningNode::start(
-        (&config, &extensions),
+        &config,
         &env,
         &store,
         &key,
@@ -197,10 +157,15 @@ pub(crate) async fn run_with_resources(
         // Allow a shutdown during startup, which may wait a long time for other nodes.
         () = &mut shutdown => return Ok(()),
     };
+    let minority = node
+        .membership_handle
+        .watch_cluster_record()
+        .borrow()
+        .effective_minority(config.replication.minority);
     tracing::info!(
         cluster = cluster_id, cluster_key = %key.fingerprint(), node = config.node.name, region = config.node.region,
         replica = %node.membership_handle.replica_id(), address = config.node.advertised_address(),
-        minority = ?extensions.replication.minority, "node is up"
+        ?minority, version = sojourn_base::internal::version_and_commit(), "node is up"
     );
     if config.node.advertises_wildcard_address() {
         let advertise = config.node.advertised_address();
@@ -245,7 +210,6 @@ pub(crate) async fn run_with_resources(
     }
     let reloader = CredentialReloader {
         config: config.clone(),
-        extensions: extensions.clone(),
         env: env.clone(),
         tls: tls.clone(),
         access_control: access_control.clone(),
@@ -263,7 +227,7 @@ pub(crate) async fn run_with_resources(
     let client_buffer_budget = ClientBufferBudget::new(config.transport.client_buffer_bytes_max);
     let redis = redis.map(|redis| redis.spawn_server(&node, &config, &env, client_buffer_budget.clone()));
     if let Some(files) = http_files {
-        let parts = HttpServerDependencies {
+        let parts = HttpServerInputs {
             config: &config,
             files,
             grpc_api: &node.grpc_api,
@@ -272,8 +236,7 @@ pub(crate) async fn run_with_resources(
             client_buffer_budget: client_buffer_budget.clone(),
             env: env.clone(),
         };
-        if let Err(error) = http_port::start(parts, &extensions, node.stream_shutdown.stopping.clone()).await
-        {
+        if let Err(error) = http_port::start(parts, node.stream_shutdown.stopping.clone()).await {
             node.shut_down_engine_and_membership().await;
             return Err(error);
         }
@@ -312,7 +275,7 @@ pub(crate) async fn run_with_resources(
 
 /// Opens the audit log and loads the grants file, if they are configured.
 fn init_access_control(
-    config: &Config,
+    config: &Settings,
     key: &ClusterKey,
     env: &Environment,
 ) -> Result<Arc<AccessControl>, RunError> {
@@ -343,7 +306,7 @@ impl BoundRedisListener {
     ///
     /// Call this before starting the rest of the node, which can take long, so that a wrong setting is
     /// reported immediately.
-    async fn bind(config: &Config, tls: &NodeTls, env: &Environment) -> Result<Option<Self>, RunError> {
+    async fn bind(config: &Settings, tls: &NodeTls, env: &Environment) -> Result<Option<Self>, RunError> {
         let listen = &config.redis.listen;
         if listen.is_empty() {
             return Ok(None);
@@ -363,7 +326,7 @@ impl BoundRedisListener {
     fn spawn_server(
         self,
         node: &RunningNode,
-        config: &Config,
+        config: &Settings,
         env: &Environment,
         client_buffer_budget: Arc<ClientBufferBudget>,
     ) -> RunningRedisServer {
@@ -426,7 +389,7 @@ struct RunningNode {
 
 impl RunningNode {
     async fn start(
-        (config, extensions): (&Config, &ConfigExtensions),
+        config: &Settings,
         env: &Environment,
         store: &Arc<dyn Store>,
         key: &ClusterKey,
@@ -437,9 +400,10 @@ impl RunningNode {
         let routes = config.node.routes.clone();
         let peer_channels: Arc<dyn PeerChannels> =
             Arc::new(TlsChannels::new(env.clone(), tls.clone(), config.transport.clone(), routes));
-        let membership_handle = MembershipHandle::start(
+        let membership_handle = start_membership_service(
             build_local_node(config, key),
             config.membership.clone(),
+            config.replication.minority,
             store.clone(),
             env.clone(),
             peer_channels.clone(),
@@ -450,28 +414,34 @@ impl RunningNode {
         let engine_config = EngineConfig {
             partition_count: membership.borrow().layout.partition_count,
             limits: config.session.clone(),
-            ..config.engine.clone()
+            ..config.engine.to_config()
         };
         let engine = open_engine(store.clone(), engine_config, env.clone()).await?;
         engine.set_replica_id(membership_handle.replica_id());
-        if extensions.engine.is_log_size_automatic {
+        if config.engine.log_disk_bytes_max.is_none() {
             engine.allow_log_growth();
         }
         engine.start_workers();
-        engine.start_purging(extensions.engine.log_age_ms_max)?;
+        engine.start_purging(config.engine.log_age_ms_max)?;
         let replication = Replication::start(
             engine.clone(),
             membership.clone(),
             peer_channels.clone(),
             Arc::new(membership_handle.clone()),
-            config.replication.clone(),
+            config.replication.released.clone(),
             env.clone(),
         );
-        replication.set_minority_may_serve(extensions.replication.minority == MinorityPolicy::Serve);
         let readiness = Arc::new(Readiness::default());
         let stream_shutdown = StreamShutdown::default();
+        let follow = cluster_record::apply(
+            membership_handle.watch_cluster_record(),
+            config.replication.minority,
+            engine.clone(),
+            replication.clone(),
+        );
+        env.spawn.spawn_worker_until("run.cluster_record", &stream_shutdown.stopping, follow);
         let id_keys = config.keys.id_keys()?;
-        let grpc_api = GrpcApi::new(ApiDependencies {
+        let grpc_api = GrpcApi::from_inputs(GrpcApiInputs {
             engine: engine.clone(),
             replication: replication.clone(),
             membership,
@@ -502,9 +472,9 @@ impl RunningNode {
         // Operators can use a node that is not ready, so the stored revocations must apply before its ports serve.
         access.load_cluster_rules().await;
         grpc_api.request_service().redis_key_service().configure(RedisKeySettings {
-            strict_consistency: extensions.redis.strict_consistency,
-            lazy_ttl_refresh: extensions.redis.lazy_ttl_refresh,
-            queue_timeout: Duration::from_millis(extensions.redis.queue_timeout_ms.into()),
+            strict_consistency: config.redis.strict_consistency,
+            lazy_ttl_refresh: config.redis.lazy_ttl_refresh,
+            queue_timeout: Duration::from_millis(config.redis.queue_timeout_ms.into()),
             trace_sampler: TraceSampler::new(&config.telemetry),
         });
         let stopping = &stream_shutdown.stopping;
@@ -598,7 +568,7 @@ impl RunningNode {
     }
 }
 
-fn build_local_node(config: &Config, key: &ClusterKey) -> LocalNode {
+fn build_local_node(config: &Settings, key: &ClusterKey) -> LocalNode {
     let node = &config.node;
     LocalNode {
         cluster_id: node.cluster_id.clone(),

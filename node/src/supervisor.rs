@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use sojourn_config::Config;
+use sojourn_config::internal::Settings;
 use sojourn_membership::MembershipConfig;
 use sojourn_model::session::ReplicaId;
 use sojourn_storage::store::keys::StoreMetadataValue;
@@ -34,7 +34,7 @@ pub(crate) struct SystemdNotifier {
 }
 
 impl SystemdNotifier {
-    pub(crate) fn new(config: &Config, store: &dyn Store) -> Result<Self, StoreError> {
+    pub(crate) fn new(config: &Settings, store: &dyn Store) -> Result<Self, StoreError> {
         let node = &config.node;
         let seeds = node.seeds.iter().map(String::as_str).filter(|seed| *seed != node.advertised_address());
         let seeds: Vec<&str> = seeds.collect();
@@ -47,7 +47,7 @@ impl SystemdNotifier {
     }
 
     /// Makes a new node keep waiting for its seeds under systemd, unless the join timeout was changed.
-    pub(crate) fn extend_join_timeout(&self, config: &mut Config) {
+    pub(crate) fn extend_join_timeout(&self, config: &mut Settings) {
         let is_default = config.membership.join_timeout_ms == MembershipConfig::default().join_timeout_ms;
         if self.is_new_node && is_default && std::env::var_os("NOTIFY_SOCKET").is_some() {
             config.membership.join_timeout_ms = SYSTEMD_JOIN_TIMEOUT_MS;

@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use sojourn_config::Config;
+use sojourn_config::internal::Settings;
 
 use crate::file_permissions::look_up_id;
 
@@ -158,7 +158,7 @@ impl SystemdUnit {
         if self.property("UnitFileState") != "disabled" || self.property("ActiveState") != "inactive" {
             return false;
         }
-        let Ok(config) = Config::read(config_file) else { return false };
+        let Ok(config) = Settings::read(config_file) else { return false };
         let Ok(data_dir) = config.node.data_dir.canonicalize() else { return false };
         // Only systemd uses this directory, for services with a dynamic user.
         if data_dir.starts_with("/var/lib/private") {

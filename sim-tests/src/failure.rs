@@ -1,8 +1,8 @@
 //! Describes why a simulated run failed.
 
-use crate::plan::Plan;
-use crate::prose::{ClusterNames, substitute_node_names};
-use crate::record::RunOutcome;
+use crate::internal::plan::Plan;
+use crate::internal::prose::{ClusterNames, substitute_node_names};
+use crate::internal::record::RunOutcome;
 use crate::run_error::SimulationAborted;
 
 /// The reason that a run failed: an invariant violation or a panic.
@@ -49,8 +49,8 @@ fn to_single_line(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{SimulationDetailLevel, generate_simulation_plan};
-    use crate::record::{RequestCounts, Violation};
+    use crate::internal::plan::{SimulationDetailLevel, generate_simulation_plan};
+    use crate::internal::record::{RequestCounts, Violation};
 
     #[test]
     fn substitutes_node_names_in_violations_but_not_in_panics() {

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use sojourn_node::injected_bugs::InjectedBug;
+use sojourn_node::internal::model::injected_bugs::InjectedBug;
 
+use crate::internal::plan::{Plan, SimulationDetailLevel, generate_simulation_plan};
+use crate::internal::scenarios::{self, Scenario};
+use crate::internal::{RunFailure, run, run_with_injected_bug};
 use crate::name_lookup::{UnknownNameError, find_by_name};
-use crate::plan::{SimulationDetailLevel, generate_simulation_plan};
-use crate::scenarios::{self, Scenario};
-use crate::{RunFailure, run, run_with_injected_bug};
 
 /// The plan that detected an injected bug when it was recorded.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -67,13 +67,22 @@ pub fn search_for_bug(bug: InjectedBug, scenario: Option<&Scenario>, seeds_max: 
     };
     let scenario =
         scenario.or(recorded.scenario.as_deref().map(scenarios::find_scenario).transpose().ok()?);
+    search_plans(bug, recorded.seed, seeds_max, |seed, level| match scenario {
+        Some(scenario) => scenario.plan_for_seed(seed, level).ok(),
+        None => Some(generate_simulation_plan(seed, level)),
+    })
+}
+
+pub(crate) fn search_plans(
+    bug: InjectedBug,
+    first_seed: u64,
+    seeds_max: u64,
+    plan_for_seed: impl Fn(u64, SimulationDetailLevel) -> Option<Plan>,
+) -> Option<BugDetection> {
     let level = detail_level_that_exposes_bug(bug);
-    let seeds = std::iter::once(recorded.seed).chain((0..).filter(|seed| *seed != recorded.seed));
+    let seeds = std::iter::once(first_seed).chain((0..).filter(|seed| *seed != first_seed));
     (1..=seeds_max).zip(seeds).find_map(|(seeds_tried, seed_that_exposed_bug)| {
-        let plan = match scenario {
-            Some(scenario) => scenario.plan_for_seed(seed_that_exposed_bug, level).ok()?,
-            None => generate_simulation_plan(seed_that_exposed_bug, level),
-        };
+        let plan = plan_for_seed(seed_that_exposed_bug, level)?;
         let failure = RunFailure::from_result(&plan, &run_with_injected_bug(&plan, bug))?;
         // A plan that also fails without the bug has found a real problem, and says nothing about the
         // injected one.

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::plan::SessionIdChoice;
-use crate::record::SessionIdVersion;
+use crate::internal::plan::SessionIdChoice;
+use crate::internal::record::SessionIdVersion;
 
 /// The current and former IDs of one session that the simulated clients have received in responses. A session
 /// gets a new ID at each ID rotation.

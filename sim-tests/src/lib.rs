@@ -6,43 +6,55 @@
 //! model of correct behavior (the oracle).
 //!
 //! A run depends only on its plan and seed, so every failure can be replayed. Start with `plan/mod.rs`, and
-//! then read `run.rs`.
+//! then read `run.rs`. The public modules are adapters that offer the faults and operations of release 7983501e.
 
 #[cfg(not(tokio_unstable))]
 compile_error!(
     "the simulator needs `--cfg tokio_unstable` (see .cargo/config.toml; a RUSTFLAGS variable overrides it)"
 );
 
+mod compat;
 mod core_level;
-pub mod coverage;
-pub mod drill;
 mod env;
 mod failure;
 mod full_level;
-#[cfg(feature = "planted-bugs")]
-pub mod injected_bugs;
 mod interpose;
 mod invariants;
 mod known_ids;
 mod name_lookup;
 mod oracle;
-pub mod plan;
-pub mod plan_validation;
-pub mod prose;
-pub mod record;
-pub mod recorder;
-pub mod report;
 mod retry_policy;
 mod run;
 mod run_error;
-pub mod scenarios;
 mod session_content;
-pub mod shrink;
 
-pub use crate::run_error::SimulationAborted;
-pub use failure::RunFailure;
-pub use name_lookup::UnknownNameError;
-pub use plan::FAULTS_UNSUPPORTED_IN_FULL_STACK;
-#[cfg(feature = "planted-bugs")]
-pub use run::run_with_injected_bug;
-pub use run::{SIMULATION_THREAD_NAME, current_run_description, panic_message, run};
+/// Unstable. The simulator itself, whose types may gain faults, operations and events. No release freezes it.
+#[doc(hidden)]
+#[path = ""]
+pub mod internal {
+    pub mod coverage;
+    pub mod drill;
+    #[cfg(feature = "planted-bugs")]
+    pub mod injected_bugs;
+    pub mod plan;
+    pub mod plan_validation;
+    pub mod prose;
+    pub mod record;
+    pub mod recorder;
+    pub mod report;
+    pub mod scenarios;
+    pub mod shrink;
+
+    pub use self::plan::FAULTS_UNSUPPORTED_IN_FULL_STACK;
+    pub use crate::failure::RunFailure;
+    pub use crate::name_lookup::UnknownNameError;
+    #[cfg(feature = "planted-bugs")]
+    pub use crate::run::run_with_injected_bug;
+    pub use crate::run::{SIMULATION_THREAD_NAME, current_run_description, panic_message, run};
+    pub use crate::run_error::SimulationAborted;
+}
+
+pub use compat::*;
+pub use internal::{
+    SIMULATION_THREAD_NAME, SimulationAborted, UnknownNameError, current_run_description, panic_message,
+};

@@ -1,6 +1,6 @@
 //! Validates simulation plans, and renumbers the nodes and regions that a fault refers to.
 
-use crate::plan::{Fault, NodeId, Plan};
+use crate::internal::plan::{Fault, NodeId, Plan};
 
 /// The reason that a simulation plan is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -132,8 +132,8 @@ fn fault_targets_mut(fault: &mut Fault) -> FaultTargets<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{NetworkPartitionMode, PlannedFault, SimulationDetailLevel};
-    use crate::scenarios;
+    use crate::internal::plan::{NetworkPartitionMode, PlannedFault, SimulationDetailLevel};
+    use crate::internal::scenarios;
 
     fn example_plan() -> Plan {
         scenarios::find_scenario("region-cut").unwrap().plan_for_seed(1, SimulationDetailLevel::Core).unwrap()

@@ -1,6 +1,6 @@
 //! Decides which simulated clients retry failed requests, in simulations that run the real client library.
 
-use crate::plan::Action;
+use crate::internal::plan::Action;
 
 /// Returns whether the simulated client with this number retries failed requests. The invariant checks need
 /// to know this, because a retried request can reach more than one node.

@@ -4,9 +4,9 @@
 use std::any::Any;
 use std::cell::RefCell;
 
-use crate::plan::{Plan, SimulationDetailLevel};
-use crate::record::RunOutcome;
-use crate::recorder::Recorder;
+use crate::internal::plan::{Plan, SimulationDetailLevel};
+use crate::internal::record::RunOutcome;
+use crate::internal::recorder::Recorder;
 use crate::run_error::SimulationAborted;
 use crate::{core_level, full_level};
 
@@ -42,9 +42,9 @@ pub fn run(plan: &Plan, keep_timeline: bool) -> Result<RunOutcome, SimulationAbo
 #[cfg(feature = "planted-bugs")]
 pub fn run_with_injected_bug(
     plan: &Plan,
-    bug: sojourn_node::injected_bugs::InjectedBug,
+    bug: sojourn_node::internal::model::injected_bugs::InjectedBug,
 ) -> Result<RunOutcome, SimulationAborted> {
-    run_on_new_thread(plan, false, move || sojourn_node::injected_bugs::activate(Some(bug)))
+    run_on_new_thread(plan, false, move || sojourn_node::internal::model::injected_bugs::activate(Some(bug)))
 }
 
 fn describe_run(plan: &Plan) -> String {

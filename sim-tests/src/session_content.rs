@@ -3,10 +3,10 @@
 use sojourn_node::engine::{Changes, SetMemberChanges};
 use sojourn_node::session::{AuthState, Value, ValueKind};
 
-use crate::plan::{
+use crate::internal::plan::{
     Action, INITIAL_ATTRIBUTE, Privileges, operation_index_from_value, value_written_by_operation,
 };
-use crate::record::ObservedLogin;
+use crate::internal::record::ObservedLogin;
 
 pub(crate) const COUNTER_NAME: &str = "n";
 pub(crate) const SET_NAME: &str = "s";

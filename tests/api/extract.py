@@ -76,6 +76,12 @@ class Extractor:
             root = Ref(crate, document["root"])
             self.paths[root][crate] = ""
             self.collect_paths(root, crate, "")
+        # A module inside a private one is reachable only through its re-export.
+        for ref, paths in list(self.paths.items()):
+            module = self.item(ref) and self.item(ref)["inner"].get("module")
+            if module and not module["is_crate"] and ref not in self.module_paths:
+                path = self.module_paths[ref] = self.main_path(ref)
+                self.collect_paths(ref, path, paths[path])
 
     def api(self) -> Api:
         api = {}

@@ -9,7 +9,7 @@ from . import listing, rules
 from .listing import Api
 
 HERE = Path(__file__).resolve().parent
-RELEASES = ("087393f", "17293d7", "08c6f67b")
+RELEASES = ("087393f", "17293d7", "08c6f67b", "7983501e")
 
 
 @dataclass

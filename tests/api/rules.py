@@ -7,6 +7,8 @@ from .listing import PATH, UNNAMEABLE, Api, Item, crate_of, resolve
 
 # Protobuf messages, enums and services may grow. `buf breaking` checks them.
 GENERATED_CRATE = "proto"
+# Only these crates may gain stable items.
+OPEN_CRATES = ("client", GENERATED_CRATE)
 ADDED_TO_TYPE = "was added to an exhaustive type"
 ADDED_TO_TRAIT = "was added to a trait without a default"
 
@@ -93,19 +95,29 @@ def is_compatible(old: str, new: str) -> bool:
     return old in (new, f"required {new}") or new == f"const {old}"
 
 
-def forbidden_additions(reviewed: Api, current: Api, server_crates: set[str]) -> list[str]:
-    """Returns the new items that would be hard to take back or to extend."""
+def forbidden_additions(released: Api, current: Api) -> list[str]:
+    """Returns the items since the last release that would be hard to take back or to extend."""
     problems = []
     for path, item in current.items():
-        known = reviewed.get(path)
-        if crate_of(path) in server_crates:
-            known_parts = {"": known, **known.members} if known else {}
-            for name, part in {"": item, **item.members}.items():
-                is_known = name in known_parts and (part.marker or not known_parts[name].marker)
-                if not is_known and not {item.marker, part.marker} & {"unstable", "deprecated"}:
-                    problems.append(f'{path}{name} must be private, or #[doc(hidden)] and documented as "Unstable"')
-        elif not known and crate_of(path) not in (GENERATED_CRATE, UNNAMEABLE) and not item.marker:
-            is_exhaustive_struct = re.match(r"(exhaustive |tuple |unit )+struct", item.declaration)
-            if is_exhaustive_struct:
+        crate = crate_of(path)
+        known = released.get(path)
+        if crate in (path, GENERATED_CRATE, UNNAMEABLE) or is_internal(path):
+            continue
+        if crate in OPEN_CRATES:
+            if not known and not item.marker and re.match(r"(exhaustive |tuple |unit )+struct", item.declaration):
                 problems.append(f"{path} must be #[non_exhaustive]")
+        elif not known or (known.marker == "unstable" and item.marker not in ("unstable", "deprecated")):
+            problems.append(f"{path} must be private, or in {crate}::internal")
+        elif item.marker != "unstable":
+            members = released.get(resolve(released, path), known).members
+            stable = {name for name, member in members.items() if member.marker != "unstable"}
+            problems += [
+                f'{path}{name} must be private, or #[doc(hidden)] and documented as "Unstable"'
+                for name, member in item.members.items()
+                if name not in stable and member.marker != "unstable"
+            ]
     return problems
+
+
+def is_internal(path: str) -> bool:
+    return path.split("::")[1:2] == ["internal"]

@@ -1,5 +1,8 @@
 """Checks the compatibility rules on a small listing, without Cargo."""
 
+import hashlib
+import tomllib
+
 import pytest
 
 from tests.api import records, rules
@@ -46,20 +49,30 @@ def test_breaks(old, new, broken):
     [
         ("node::run() fn()", True),
         ("node::run() fn() #hidden", True),
-        ("node::run() fn() #unstable", False),
+        ("node::run() fn() #unstable", True),
+        ("node::run() fn() #deprecated", True),
+        ("node::internal::run() fn() #unstable", False),
+        ("sim::Plan non_exhaustive struct", True),
+        ("toolkit::run() fn()", True),
+        ("    ::put fn() #unstable", False),
         ("    ::put fn()", True),
         ("client::Page exhaustive struct", True),
         ("client::Page non_exhaustive struct", False),
     ],
 )
 def test_additions(line, is_forbidden):
-    assert bool(rules.forbidden_additions(parse(RELEASED), parse(RELEASED + line), {"node"})) == is_forbidden
+    assert bool(rules.forbidden_additions(parse(RELEASED), parse(RELEASED + line))) == is_forbidden
 
 
 def test_exception_for_growth_does_not_cover_a_removal():
     api = records.read_reviewed()
     del api["config::Config"].members[".node"]
     assert "node::config::Config.node was removed (breaks 17293d7)" in records.broken_promises(api)
+
+
+def test_no_exception_is_added():
+    digest = hashlib.sha256(repr(tomllib.loads((records.HERE / "exceptions.toml").read_text())).encode())
+    assert digest.hexdigest().startswith("c01c6296974d"), "write an adapter in compat.rs instead"
 
 
 def test_unknown_rustdoc_format_is_reported():

@@ -4,7 +4,6 @@ import json
 import os
 import subprocess
 from contextlib import ExitStack
-from dataclasses import dataclass
 from pathlib import Path
 
 from .extract import Extractor
@@ -15,12 +14,6 @@ ROOT = HERE.parents[1]
 RUSTDOC_FLAGS = (
     "--cfg tokio_unstable -Z unstable-options --output-format json --document-hidden-items --cap-lints allow"
 )
-
-
-@dataclass
-class Workspace:
-    api: Api
-    server_crates: set[str]
 
 
 def cargo(*arguments: str) -> bytes:
@@ -41,17 +34,14 @@ def write_json(directory: Path) -> None:
         cargo("doc", "--workspace", "--lib", "--example=shop", "--no-deps", "--features=sojourn_sim/planted-bugs")
 
 
-def read_workspace() -> Workspace:
+def read_workspace() -> Api:
     metadata = json.loads(cargo("metadata", "--no-deps", "--format-version=1"))
     directory = Path(metadata["target_directory"], "doc")
     write_json(directory)
     documents = {}
-    server_crates = set()
     for package in metadata["packages"]:
         if not any("lib" in target["kind"] for target in package["targets"]):
             continue
         crate = package["name"].removeprefix("sojourn_")
         documents[crate] = json.loads((directory / f"{package['name']}.json").read_bytes())
-        if Path(package["manifest_path"]).is_relative_to(ROOT / "node"):
-            server_crates.add(crate)
-    return Workspace(Extractor(documents).api(), server_crates)
+    return Extractor(documents).api()

@@ -2,8 +2,6 @@
 
 import json
 
-import pytest
-
 from tests.backup.sites import METRIC
 from tests.support.polling import wait_until
 from tests.support.processes import run
@@ -54,17 +52,16 @@ def test_export_role_gives_cutoffs_and_a_partial_backup_replaces_no_full_one(sit
         assert site.backup(tmp_path / "backups", "--keep", 1)["deleted"] == [backups["bank"]["dir"]]
 
 
-def test_previous_release_shares_clusters_and_backups(sites, binaries, pytestconfig, tmp_path):
-    old = (pytestconfig.option.old_binaries or pytest.skip("this needs --old-binaries")).resolve()
-
+def test_earlier_releases_share_backups(sites, binaries, old_binaries, legacy_binaries, tmp_path):
     def old_cli(*words):
-        return json.loads(run(old / "sojourn", *site.with_key(*words, "--json")[1:]))
+        return json.loads(run(legacy_binaries / "sojourn", *site.with_key(*words, "--json")[1:]))
 
-    with sites.start(releases=(old, old)) as site:
+    with sites.start(releases=(legacy_binaries, legacy_binaries)) as site:
         session = site.log_in("ada", "old")
         site.settle()
         old_backup = old_cli("backup", tmp_path)["dir"]
         assert not site.backup(tmp_path, "--keep", 1)["reported"]
+        site.restart_together(old_binaries)
         for node in reversed(site.nodes):
             node.stop()
             node.start(binaries)

@@ -10,7 +10,7 @@ from tests.support.cluster import Cluster
 from tests.support.databases import running_postgres
 from tests.support.processes import run
 
-PREVIOUS_RELEASE = "08c6f67b"
+PREVIOUS_RELEASE = "7983501e"
 MIDDLEWARE = {
     "django.contrib.sessions.backends.db": "django.contrib.sessions.middleware.SessionMiddleware",
     "sojourn.django": "sojourn.django.SessionMiddleware",

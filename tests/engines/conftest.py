@@ -12,7 +12,7 @@ from tests.support import ROOT, tools
 from tests.support.processes import run, run_combined
 from tests.support.sandbox import SANDBOX_SCRIPT, Sandbox
 
-PREVIOUS_RELEASE = "08c6f67b"
+PREVIOUS_RELEASE = "7983501e"
 
 
 @pytest.fixture(scope="module")

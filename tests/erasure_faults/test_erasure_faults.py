@@ -5,13 +5,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
-import pytest
-
 from tests.backup.sites import Sites
 from tests.erasure.markers import CONFIG, ERASURES, EVERY_REPLICA, Api, markers, stage_of
 from tests.support.cluster import NAMESPACE, Cluster
 from tests.support.polling import wait_until
-from tests.support.processes import run_combined
 from tests.support.protos import SESSIONS, GrpcClient
 from tests.support.shim import Shim
 
@@ -136,22 +133,13 @@ def test_records_of_the_previous_period(binaries, tmp_path, stack):
     assert api.in_storage("bob") >= {"name-of-bob", "device-of-bob"}
 
 
-def test_a_mixed_cluster_rejects_erasures_and_an_upgraded_one_erases_old_records(
-    binaries, tmp_path, stack, pytestconfig
-):
-    old = pytestconfig.option.old_binaries or pytest.skip("needs --old-binaries")
-    site = stack.enter_context(Sites(binaries, tmp_path)).start(releases=(old.resolve(), binaries))
+def test_a_mixed_cluster_erases_records_of_every_release(binaries, old_binaries, legacy_binaries, tmp_path, stack):
+    site = stack.enter_context(Sites(binaries, tmp_path)).start(releases=(legacy_binaries, old_binaries))
+    for node in site.nodes:
+        Api(site, node).plant("ada", **EVERY_REPLICA)
+    site.restart_together(old_binaries, binaries)
     older, newer = (Api(site, node) for node in site.nodes)
-    older.plant("ada", **EVERY_REPLICA)
-    session = newer.plant("ada", **EVERY_REPLICA)["erased"]
-    output = run_combined(*site.command, "principal", "erase", "name-of-ada", "--namespace", NAMESPACE, status=None)
-    assert "upgrade all nodes first" in output
-    assert newer.state(session) == "live"
-
-    older.node.stop()
-    older.node.start(binaries)
-    site.settle()
-    wait_until("the upgrade is complete", lambda: newer.erase("nobody"), ignore=(AssertionError,))
+    newer.plant("ada", **EVERY_REPLICA)
     newer.wait_for(newer.erase("ada"), "ERASED")
     assert older.in_export("ada") == newer.in_export("ada") == set()
 

@@ -17,20 +17,21 @@ LINTS = ["toolchain", "tools", "format", "protos", "lint", "clippy", "manual"]
 
 
 @pytest.fixture
-def gate(tmp_path):
+def gate(tmp_path, tmp_path_factory):
     """Returns a function that runs the gate, and returns its status, the outcome of each step and its summary."""
     shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
     (tmp_path / ".ci/step").write_text(FAKE_STEP)
     git = ["git", "-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"]
     for arguments in ("init -q -b main", "add .", "commit -q -m base"):
         subprocess.run([*git, *arguments.split()], cwd=tmp_path, check=True)
+    cache = tmp_path_factory.mktemp("cache")
 
     def run(*arguments, fail="", skip=""):
-        environment = {**os.environ, "FAIL": fail, "SKIP": skip}
+        environment = {**os.environ, "FAIL": fail, "SKIP": skip, "XDG_CACHE_HOME": str(cache)}
         command = [tmp_path / ".ci/run", *arguments]
         result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
-        summary = result.stdout.partition("== Summary")[2]
-        return result.returncode, dict(re.findall(r"(?m)^(\w+) +(passed|failed|skipped) ", summary)), summary
+        summary = result.stdout.rpartition("== Summary")[2]
+        return result.returncode, dict(re.findall(r"(?m)^(\w+) +(passed|failed|skipped)\b", summary)), summary
 
     return run
 
@@ -54,10 +55,28 @@ def test_stale_binaries_are_not_tested_after_a_failed_build(gate):
     assert (status, outcomes["redis_contract"], outcomes["clippy"]) == (1, "skipped", "passed")
 
 
+def test_resume_runs_only_what_has_not_passed_on_this_commit(gate):
+    gate("full", fail="drills", skip="docker")
+    status, outcomes, _ = gate("status")
+    assert (status, outcomes["drills"], outcomes["docker"], outcomes["tests"]) == (1, "failed", "skipped", "passed")
+    assert "Failed steps: docker\n" in gate("resume", fail="tests docker")[2]
+    assert gate("resume", fail="tests drills")[0] == gate("status")[0] == 0
+    assert gate("tests", fail="tests")[0] == gate("status")[0] == 1
+
+
+def test_results_of_a_changed_checkout_count_for_no_commit(gate, tmp_path):
+    (tmp_path / "change").touch()
+    assert gate("format")[0] == 0
+    assert gate("resume")[0] == gate("status")[0] == 2
+    (tmp_path / "change").unlink()
+    assert gate("status")[:2] == (1, {})
+
+
 def test_full_runs_every_suite(gate):
     status, outcomes, summary = gate("full")
     assert status == 0
     assert "Passed in" in summary
+    assert summary.count(" passed ") == len(outcomes), "a step ran in both lanes"
     assert {path.parent.name for path in (ROOT / "tests").rglob("test_*.py")} <= outcomes.keys()
 
 

@@ -1,4 +1,4 @@
-"""The Helm chart of the previous release."""
+"""The last Helm chart without an HTTP port, whose values must keep working."""
 
 from pathlib import Path
 

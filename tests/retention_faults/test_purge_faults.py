@@ -209,10 +209,10 @@ def test_default_log_grows_only_while_the_volume_has_room(cluster, binaries):
     assert node.metric("sojourn_log_limit_bytes") == 256 * MIB
 
 
-def test_outdated_data_of_an_earlier_release_is_purged(cluster, binaries, pytestconfig):
+def test_outdated_data_of_an_earlier_release_is_purged(cluster, binaries, legacy_binaries):
     cluster.configure(CONFIG)
     (node,) = cluster.nodes
-    node.start(pytestconfig.option.old_binaries or pytest.skip("the upgrade needs --old-binaries"))
+    node.start(legacy_binaries)
     node.wait_until_ready()
     for value in (DEAD, LIVE):
         with node.connect() as client:

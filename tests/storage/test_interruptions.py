@@ -109,8 +109,8 @@ def test_node_recovers_from_a_fault_at_every_step(binaries, tmp_path, pytestconf
     cluster.configure(CONFIG)
     (node,) = cluster.nodes
     data = node.directory / "data"
-    first_binaries = pytestconfig.option.old_binaries if phase == "migration" else binaries
-    prepared = prepare(phase, node, first_binaries or pytest.skip("the migration needs --old-binaries"))
+    first_binaries = pytestconfig.option.legacy_binaries if phase == "migration" else binaries
+    prepared = prepare(phase, node, first_binaries or pytest.skip("the migration needs --legacy-binaries"))
     data.rename(tmp_path / "prepared")
     shim = Shim(tmp_path / "faults")
     node.launcher = shim.launcher

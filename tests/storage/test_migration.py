@@ -2,8 +2,6 @@
 
 import re
 
-import pytest
-
 from tests.storage.sessions import Sessions
 from tests.support.cluster import Cluster
 from tests.support.polling import wait_until
@@ -13,12 +11,11 @@ from tests.support.shim import Disk, Shim
 STEPS_PER_START = 60
 
 
-def test_migration_finishes_although_every_start_is_killed(stack, binaries, tmp_path, pytestconfig):
-    old_binaries = pytestconfig.option.old_binaries or pytest.skip("the migration needs --old-binaries")
+def test_migration_finishes_although_every_start_is_killed(stack, binaries, tmp_path, legacy_binaries):
     cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=1))
     cluster.configure()
     (node,) = cluster.nodes
-    node.start(old_binaries)
+    node.start(legacy_binaries)
     node.wait_until_ready()
     sessions = Sessions()
     sessions.write(node, range(60_000))
@@ -40,5 +37,5 @@ def test_migration_finishes_although_every_start_is_killed(stack, binaries, tmp_
     node.restart()
     assert sessions.check(node)
     node.stop()
-    node.start(old_binaries)
+    node.start(legacy_binaries)
     assert node.process.wait() == 1, "the old release must reject the new format"

@@ -1,5 +1,6 @@
 """A Sojourn cluster on loopback."""
 
+import itertools
 import json
 import ssl
 import tomllib
@@ -100,6 +101,16 @@ class Cluster(ExitStack):
             text = NODE_CONFIG.format(cluster=self, node=node, seeds=list((addresses | remote).values()))
             text += "".join(f'node.routes.{peer.region}.{peer.name} = "{route}"\n' for peer, route in remote.items())
             node.config.write_text(text + config)
+
+    def restart_together(self, *releases: Path) -> None:
+        """Stops all nodes, and starts them with the given binaries in turn."""
+        for node in self.nodes:
+            node.stop()
+        for node, binaries in zip(self.nodes, itertools.cycle(releases)):
+            node.start(binaries)
+        for node in self.nodes:
+            node.wait_until_ready()
+        self.settle()
 
     def command_at(self, node: Node) -> list[object]:
         """The CLI with the options that connect it to this node."""

@@ -12,6 +12,9 @@ from tests.upgrade.scenarios import SCENARIOS
 from tests.upgrade.transports import over_grpc, over_http
 from tests.upgrade.verifying_client import RedisClient, UnknownOutcome
 
+# The pause between a scenario's writes while no test waits for it. Without one, the load starves the restarting node.
+BACKGROUND_PACE_S = 0.25
+
 
 class Load:
     def __init__(self, cluster):
@@ -23,6 +26,7 @@ class Load:
         self.clients = list(itertools.chain(*self.protocols.values()))
         scenarios = [*SCENARIOS, native_logins, native_logins]
         self.names = [*(scenario.__name__ for scenario in SCENARIOS), "gRPC logins", "HTTP logins"]
+        self.awaited_writes = dict.fromkeys(self.clients, 0)
         self.is_stopping = threading.Event()
         self.threads = ThreadPoolExecutor(len(scenarios))
         self.runs = [self.threads.submit(self._run, *pair) for pair in zip(self.clients, scenarios, strict=True)]
@@ -32,13 +36,15 @@ class Load:
             # After an unknown outcome, the scenario starts again with a new key.
             with contextlib.suppress(UnknownOutcome):
                 for write in scenario():
-                    if self.is_stopping.is_set():
+                    is_awaited = client.acknowledged < self.awaited_writes[client]
+                    if self.is_stopping.wait(0 if is_awaited else BACKGROUND_PACE_S):
                         return
                     client.apply(write)
 
     def advance(self, writes):
         """Fails unless each scenario makes so many more writes, and reads them back at every serving node."""
         starts = [client.acknowledged for client in self.clients]
+        self.awaited_writes = {client: start + writes for client, start in zip(self.clients, starts, strict=True)}
         # Each write has its own deadline, so that a slow machine is not mistaken for a stalled cluster.
         for count in range(1, writes + 1):
             for client, name, start in zip(self.clients, self.names, starts, strict=True):

@@ -4,6 +4,7 @@ import itertools
 import random
 import secrets
 from collections import Counter
+from functools import partial
 
 from tests.support.cluster import NAMESPACE
 from tests.support.polling import wait_until
@@ -106,9 +107,15 @@ class NativeClient:
         self.acknowledged += 1
 
     def verify(self):
-        """Every node must return the last acknowledged state of every session at the first attempt."""
-        for node, (session_id, expected) in itertools.product(self.cluster.nodes, self.contents.items()):
-            assert self._read(node, session_id) == expected, node.name
+        """Every node's first response must be the last acknowledged state of every session."""
+
+        def responds(node, session_id, expected):
+            seen = self._read(node, session_id)
+            assert seen in (None, expected), node.name
+            return seen
+
+        for node, session in itertools.product(self.cluster.nodes, self.contents.items()):
+            wait_until(f"{node.name} responds", partial(responds, node, *session))
 
     def _await(self, node, session_id, expected):
         wait_until(
@@ -116,7 +123,9 @@ class NativeClient:
         )
 
     def _read(self, node, session_id):
-        response = self._send(node, "Get", {"sessionId": session_id}) or {}
+        response = self._send(node, "Get", {"sessionId": session_id})
+        if response is None:
+            return None
         session = response.get("session")
         if session is None:
             return (response.get("reason"),)

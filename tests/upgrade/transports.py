@@ -35,7 +35,7 @@ def over_grpc(cluster):
     def send(node, method, request):
         try:
             # While a node is down, a logout that waits for all regions takes its whole deadline.
-            deadline_s = 10 if "wait" in request else DEADLINE_S
+            deadline_s = 3 if "wait" in request else DEADLINE_S
             return client(node.grpc_port, node.process)(method, request, deadline_s)
         except grpc.RpcError as error:
             if error.code() not in FINAL_CODES:

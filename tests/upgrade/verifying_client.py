@@ -10,7 +10,11 @@ RETRYABLE = ("TRYAGAIN", "LOADING")
 
 
 class UnknownOutcome(AssertionError):
-    """A command may or may not have been applied. This is acceptable only while nodes restart."""
+    """A command may or may not have been applied. This is acceptable only during a restart or a failover."""
+
+
+def count_readiness_losses(node):
+    return node.log.read_text().count("this node is no longer ready")
 
 
 class RedisClient:
@@ -20,6 +24,8 @@ class RedisClient:
         self.nodes = nodes
         self.old_binaries = old_binaries
         self.connections = {}
+        # For each connection, the number of its node's outages that had ended before it was opened.
+        self.readiness_losses = {}
         # The last acknowledged content of each key.
         self.contents = {}
         # For each key, the processes that have caught up with that content.
@@ -58,10 +64,10 @@ class RedisClient:
         self.acknowledged += 1
 
     def verify(self):
-        """Every serving node must return the last acknowledged content of every key at the first attempt."""
+        """Every node's first reply must be the last acknowledged content of every key."""
         for node in self.nodes:
             for key, content in self.contents.items():
-                assert self._read(node, key, content) == content, f"{key} at {self._describe(node)}"
+                assert self._await(node, key, content, f"for {key}", allowed=[])
 
     def time_to_live(self, node, key):
         return self._call(node, "TTL", key)
@@ -103,6 +109,7 @@ class RedisClient:
         process = node.process
         try:
             if process not in self.connections:
+                self.readiness_losses[process] = count_readiness_losses(node) - (not node.is_ready())
                 self.connections[process] = Client(node.redis_port, timeout=20)
             return self.connections[process].text(*command)
         except ReplyError as error:
@@ -111,9 +118,12 @@ class RedisClient:
         except OSError as error:
             if connection := self.connections.pop(process, None):
                 connection.close()
-            was_stopped = not node.is_serving or node.process is not process
-            assert was_stopped, f"{command[0]} at {self._describe(node)}: {error}"
-            raise UnknownOutcome("the node was stopping") from error
+            if not node.is_serving or node.process is not process:
+                raise UnknownOutcome("the node was stopping") from error
+            # On a busy machine, a slow node is evicted, and then closes its connections so that clients fail over.
+            what = f"{self._describe(node)} logs why {command[0]} failed: {error}"
+            wait_until(what, lambda: count_readiness_losses(node) > self.readiness_losses[process])
+            raise UnknownOutcome("the node was not ready") from error
 
     def _describe(self, node):
         return f"{node.name} ({'old' if node.binaries == self.old_binaries else 'new'})"

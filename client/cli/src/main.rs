@@ -44,6 +44,7 @@ const NODE_BINARY_NAME: &str = "sojournd";
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
+    sojourn_node::internal::set_commit(sojourn_commit::commit!());
     let invoked_as = std::env::args_os().next().unwrap_or_default();
     if Path::new(&invoked_as).file_name().is_some_and(|name| name == NODE_BINARY_NAME) {
         return sojourn_node::daemon::main();
@@ -94,6 +95,7 @@ async fn run_command(cli: Cli, selector: Option<ClusterSelector>, output: &Outpu
         Command::Link(command) => commands::link::run(&resolve_target()?, command, output).await,
         Command::Node(command) => commands::node::run(&resolve_target()?, command, output).await,
         Command::Region(command) => commands::region::run(&resolve_target()?, command, output).await,
+        Command::Upgrade(command) => commands::upgrade::run(&resolve_target()?, command, output).await,
         Command::Kubernetes(command) => kubernetes::run(resolve_target, command, output).await,
         Command::Context(command) => commands::context::run(&cluster_selection, command, output),
         Command::Session(args) => commands::session::run(&resolve_target()?, args, output).await,

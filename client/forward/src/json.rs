@@ -1,4 +1,4 @@
-//! Unstable. Converts events and sessions to JSON. The result never contains a session ID or a CSRF secret.
+//! Converts events and sessions to JSON. The result never contains a session ID or a CSRF secret.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

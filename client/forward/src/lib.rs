@@ -19,7 +19,8 @@ mod entry_size;
 mod error;
 mod forwarder;
 #[doc(hidden)]
-pub mod json;
+pub mod internal;
+mod json;
 mod kafka;
 mod metrics;
 mod metrics_server;

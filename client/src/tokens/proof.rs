@@ -101,7 +101,7 @@ impl KeyProof<'_> {
             _ => false,
         };
         let key = DecodingKey::from_jwk(&jwk).ok().filter(|_| matches_key_type)?;
-        if !sojourn_jwt::verify(signature, signed, &key, algorithm) {
+        if !sojourn_jwt::internal::verify(signature, signed, &key, algorithm) {
             return None;
         }
         let claims: ProofClaims = decode_jwt_part(claims)?;

@@ -32,6 +32,6 @@ impl DpopProofSigner {
         let typ = Some(typ.to_owned());
         let jwk = Some(self.jwk.clone());
         let header = Header { typ, jwk, ..Header::new(Algorithm::ES256) };
-        sojourn_jwt::encode(&header, &claims, &self.private_key).unwrap()
+        sojourn_jwt::internal::encode(&header, &claims, &self.private_key).unwrap()
     }
 }

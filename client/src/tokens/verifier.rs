@@ -257,8 +257,8 @@ impl TokenVerifier {
         validation.set_audience(&[&state.audience]);
         // Expiry is checked below, against the estimated cluster time.
         validation.validate_exp = false;
-        let decoded =
-            sojourn_jwt::decode::<Claims>(token, &key, &validation).map_err(|_| TokenRefused::Invalid)?;
+        let decoded = sojourn_jwt::internal::decode::<Claims>(token, &key, &validation)
+            .map_err(|_| TokenRefused::Invalid)?;
         let claims = decoded.claims;
         if claims.namespace != state.namespace {
             return Err(TokenRefused::Invalid);

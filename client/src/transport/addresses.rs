@@ -54,7 +54,7 @@ impl FailoverConnector {
 impl Connector for FailoverConnector {
     fn connect<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
         Box::pin(async move {
-            let addresses = sojourn_net::resolve(authority).await?;
+            let addresses = sojourn_net::internal::resolve(authority).await?;
             Ok(Box::new(self.connect_to_any(addresses).await?) as Box<dyn Connection>)
         })
     }

@@ -10,8 +10,8 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName
 use rustls::server::ParsedCertificate;
 use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, DigitallySignedStruct, OtherError, RootCertStore, SignatureScheme};
+use sojourn_files::internal::trust::TrustStore;
 use sojourn_files::pem::{self, PemError};
-use sojourn_files::trust::TrustStore;
 
 use super::identity::ExpectedNodeIdentity;
 use crate::config::{ConfigError, TlsConfig};

@@ -1,4 +1,4 @@
-//! Unstable. The settings that `--extra-config` adds to a generated node configuration.
+//! The settings that `--extra-config` adds to a generated node configuration.
 
 use std::path::Path;
 

@@ -21,9 +21,10 @@ pub mod certificate_authority;
 pub mod cluster;
 pub mod dev_ca;
 pub mod error;
-#[doc(hidden)]
-pub mod extra_config;
+mod extra_config;
 pub mod host;
+#[doc(hidden)]
+pub mod internal;
 pub mod output;
 pub mod private_files;
 pub mod progress;

@@ -19,9 +19,12 @@
 mod compat;
 pub mod config_error;
 pub mod env;
+#[doc(hidden)]
+pub mod internal;
 pub mod rate_limiter;
 pub mod security;
 pub mod status;
 pub mod telemetry;
 pub mod toml_file;
 pub mod transport;
+mod version;

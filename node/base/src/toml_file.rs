@@ -27,29 +27,6 @@ pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, ConfigError> {
     deserialize(&text, parse_document(&text)?)
 }
 
-/// Unstable. Parses TOML text like [`parse`], but into two types that share its sections. `is_second` receives
-/// a section and a key, and returns whether that setting belongs to `Second`.
-#[doc(hidden)]
-pub fn parse_split<First: DeserializeOwned, Second: DeserializeOwned>(
-    text: &str,
-    is_second: impl Fn(&str, &str) -> bool,
-) -> Result<(First, Second), ConfigError> {
-    let text = convert_durations_and_sizes(text)?;
-    let select = |wants_second: bool| {
-        let mut document = parse_document(&text)?;
-        for (section, value) in document.get_mut().iter_mut() {
-            if let DeValue::Table(table) = value.get_mut() {
-                *table = std::mem::take(table)
-                    .into_iter()
-                    .filter(|(key, _)| is_second(section.get_ref(), key.get_ref()) == wants_second)
-                    .collect();
-            }
-        }
-        Ok::<_, ConfigError>(document)
-    };
-    Ok((deserialize(&text, select(false)?)?, deserialize(&text, select(true)?)?))
-}
-
 fn parse_document(text: &str) -> Result<Spanned<DeTable<'_>>, ConfigError> {
     DeTable::parse(text)
         .map_err(|error| parse_error_at_offset(text, byte_offset_of_error(&error), error.message()))

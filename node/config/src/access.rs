@@ -4,6 +4,19 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use crate::section::section;
+use crate::security_setting::SecuritySetting;
+
+section! {
+    /// Every key of `[access]`.
+    AccessSettings extends AccessConfig {
+        /// Whether each region has its own `api_keys_file`, so that only the nodes of a region must agree on it.
+        api_keys_are_regional: bool = false,
+        /// The security settings in which this node differs from others on purpose.
+        settings_allowed_to_differ: Vec<SecuritySetting> = Vec::new(),
+    }
+}
+
 /// Access control settings.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]

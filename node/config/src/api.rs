@@ -8,6 +8,22 @@ use sojourn_base::config_error::ConfigError;
 use sojourn_base::security::identity::is_valid_name;
 use sojourn_model::tokens::TokenAlgorithm;
 
+use crate::redis::invalid_setting_error;
+use crate::section::section;
+
+section! {
+    /// Every key of `[api]`.
+    ApiSettings extends ApiConfig {
+        /// Whether the operations port uses TLS.
+        health_tls: bool = false,
+        /// The PEM file with the certificate chain that the operations port presents instead of the node's. Setting it
+        /// enables TLS.
+        health_cert_file: PathBuf = PathBuf::new(),
+        /// The PEM file with the private key of `health_cert_file`.
+        health_key_file: PathBuf = PathBuf::new(),
+    }
+}
+
 /// Settings for request limits, the change feed, and the HTTP port for health probes and metrics (the
 /// operations port).
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -99,8 +115,25 @@ impl Default for ApiConfig {
     }
 }
 
-impl ApiConfig {
+impl ApiSettings {
+    /// Returns whether the operations port presents its own certificate instead of the node's.
+    #[must_use]
+    pub fn has_own_certificate(&self) -> bool {
+        !self.health_cert_file.as_os_str().is_empty()
+    }
+
+    /// Returns whether the operations port uses TLS.
+    #[must_use]
+    pub fn uses_tls(&self) -> bool {
+        self.health_tls || self.has_own_certificate()
+    }
+
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
+        if self.has_own_certificate() == self.health_key_file.as_os_str().is_empty() {
+            let allowed = "set if and only if api.health_cert_file is set";
+            let actual = sojourn_files::text::display_path(&self.health_key_file);
+            return Err(invalid_setting_error("api.health_key_file", &actual, allowed));
+        }
         if let Some(client) = self.token_clients.keys().find(|client| !is_valid_name(client)) {
             return Err(ConfigError::OutOfRange {
                 field: "api.token_clients".to_owned(),
@@ -117,7 +150,7 @@ impl ApiConfig {
         }
         if self.token_issuer.len() > 256 || !self.token_issuer.chars().all(|it| it.is_ascii_graphic()) {
             let allowed = "at most 256 printable ASCII characters without spaces, such as a URL";
-            return Err(super::redis::invalid_setting_error("api.token_issuer", &self.token_issuer, allowed));
+            return Err(invalid_setting_error("api.token_issuer", &self.token_issuer, allowed));
         }
         let day_ms = 24 * 60 * 60 * 1_000;
         let check = ConfigError::check_range::<u64>;

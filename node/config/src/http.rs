@@ -8,8 +8,38 @@ use sojourn_base::config_error::ConfigError;
 use sojourn_base::security::identity::is_valid_name;
 
 use super::redis::{invalid_setting_error, is_loopback_address};
+use crate::section::section;
 
 const NAME_SYNTAX: &str = "1 to 64 characters from [a-z0-9_.-]";
+
+section! {
+    /// Every key of `[http]`.
+    HttpSettings extends HttpConfig {
+        /// The endpoints at which gateways check session cookies. The released `gateways` stays empty.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        gateway: Vec<GatewaySettings> = Vec::new(),
+    }
+}
+
+section! {
+    /// Every key of an `[[http.gateway]]` entry.
+    GatewaySettings extends GatewayConfig {
+        /// How the cookie's value encodes the session ID.
+        cookie_format: CookieEncoding = CookieEncoding::Plain,
+    }
+}
+
+/// Every value of `http.gateway.cookie_format`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CookieEncoding {
+    /// The session ID, optionally followed by a dot and a causal token.
+    Plain,
+    /// The signed cookie of `express-session`.
+    Express,
+    /// A session ID, or a key from one of Django's own engines whose session was adopted.
+    Django,
+}
 
 /// Settings for the HTTP port, which serves clients that have an API key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -126,23 +156,25 @@ impl HttpConfig {
     pub fn uses_tls(&self) -> bool {
         self.tls || self.has_own_certificate() || !is_loopback_address(&self.listen)
     }
+}
 
+impl HttpSettings {
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
-        let has_endpoints = !self.gateways.is_empty() || !self.oidc_providers.is_empty();
+        let has_endpoints = !self.gateway.is_empty() || !self.oidc_providers.is_empty();
         let allowed = "an address, because http.gateway or http.oidc_provider is set";
         require("http.listen", &self.listen, !self.listen.is_empty() || !has_endpoints, allowed)?;
         let is_paired = self.has_own_certificate() != self.key_file.as_os_str().is_empty();
         let allowed = "set if and only if http.cert_file is set";
         require("http.key_file", &self.key_file.to_string_lossy(), is_paired, allowed)?;
         ConfigError::check_range("http.connections_max", self.connections_max, 1, 1 << 20)?;
-        require_distinct("http.gateway.name", self.gateways.iter().map(|it| it.name.as_str()))?;
+        require_distinct("http.gateway.name", self.gateway.iter().map(|it| it.name.as_str()))?;
         require_distinct("http.oidc_provider.name", self.oidc_providers.iter().map(|it| it.name.as_str()))?;
-        self.gateways.iter().try_for_each(GatewayConfig::validate)?;
+        self.gateway.iter().try_for_each(GatewaySettings::validate)?;
         self.oidc_providers.iter().try_for_each(OidcProviderConfig::validate)
     }
 }
 
-impl GatewayConfig {
+impl GatewaySettings {
     fn validate(&self) -> Result<(), ConfigError> {
         require("http.gateway.name", &self.name, is_valid_name(&self.name), NAME_SYNTAX)?;
         require("http.gateway.namespace", &self.namespace, is_valid_name(&self.namespace), NAME_SYNTAX)?;
@@ -223,8 +255,8 @@ mod tests {
         use std::collections::BTreeMap;
 
         let text = "[[http.gateway]]\ntoken_lifetime_ms = '2m'\n[[http.gateway]]\ntoken_lifetime_ms = '5s'";
-        let file: BTreeMap<String, HttpConfig> = sojourn_base::toml_file::parse(text).unwrap();
-        let lifetimes: Vec<u64> = file["http"].gateways.iter().map(|it| it.token_lifetime_ms).collect();
+        let file: BTreeMap<String, HttpSettings> = sojourn_base::toml_file::parse(text).unwrap();
+        let lifetimes: Vec<u64> = file["http"].gateway.iter().map(|it| it.token_lifetime_ms).collect();
         assert_eq!(lifetimes, [120_000, 5_000]);
     }
 
@@ -237,7 +269,7 @@ mod tests {
             (gateway.replace("'sid'", "''"), "http.gateway.cookie"),
             ("[[oidc_provider]]\nname = 'a'\nnamespace = 'a'\nclient_id = 'a'".to_owned(), "issuer"),
         ] {
-            let config: HttpConfig = toml::from_str(&format!("listen = '127.0.0.1:1'\n{text}")).unwrap();
+            let config: HttpSettings = toml::from_str(&format!("listen = '127.0.0.1:1'\n{text}")).unwrap();
             let error = config.validate().unwrap_err().to_string();
             assert!(error.contains(field), "{error}");
         }

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 
 use sojourn_base::security::PasswordFile;
 
-use super::{Config, ConfigError};
+use crate::ConfigError;
+use crate::settings::Settings;
 
-impl Config {
+impl Settings {
     /// Returns the Redis password files by user name. The default user's file, `redis.password_file`, has the
     /// empty string as its user name.
     pub fn redis_password_files(&self) -> BTreeMap<String, PasswordFile> {
@@ -43,27 +44,29 @@ impl Config {
             ("keys.disk_key_file", &mut self.keys.disk_key_file),
             ("keys.previous_disk_key_file", &mut self.keys.previous_disk_key_file),
             ("keys.id_key_file", &mut self.keys.id_key_file),
-            ("api.console_password_file", &mut self.api.console_password_file),
-            ("access.grants_file", &mut self.access.grants_file),
-            ("access.api_keys_file", &mut self.access.api_keys_file),
-            ("http.cert_file", &mut self.http.cert_file),
-            ("http.key_file", &mut self.http.key_file),
+            ("api.console_password_file", &mut self.api.released.console_password_file),
+            ("api.health_cert_file", &mut self.api.health_cert_file),
+            ("api.health_key_file", &mut self.api.health_key_file),
+            ("access.grants_file", &mut self.access.released.grants_file),
+            ("access.api_keys_file", &mut self.access.released.api_keys_file),
+            ("http.cert_file", &mut self.http.released.cert_file),
+            ("http.key_file", &mut self.http.released.key_file),
             ("audit.file", &mut self.audit.file),
-            ("redis.password_file", &mut self.redis.password_file),
+            ("redis.password_file", &mut self.redis.released.password_file),
             ("telemetry.trace_ca_file", &mut self.telemetry.trace_ca_file),
         ];
         paths.extend(self.tls.crl_file.iter_mut().map(|path| ("tls.crl_file", path)));
         paths.extend(self.keys.other_id_key_files.iter_mut().map(|path| ("keys.other_id_key_files", path)));
-        paths.extend(self.api.token_clients.values_mut().map(|path| ("api.token_clients", path)));
-        let providers = self.http.oidc_providers.iter_mut();
+        paths.extend(self.api.released.token_clients.values_mut().map(|path| ("api.token_clients", path)));
+        let providers = self.http.released.oidc_providers.iter_mut();
         paths.extend(providers.map(|provider| ("http.oidc_provider.ca_file", &mut provider.ca_file)));
-        paths.extend(self.redis.users.values_mut().map(|path| ("redis.users", path)));
+        paths.extend(self.redis.released.users.values_mut().map(|path| ("redis.users", path)));
         paths
     }
 }
 
 /// Expands a leading `~` in each of `paths`, which are paired with the names of their settings.
-pub(super) fn expand_home_directory(
+fn expand_home_directory(
     paths: Vec<(&'static str, &mut PathBuf)>,
     home: Option<&Path>,
 ) -> Result<(), ConfigError> {

@@ -8,6 +8,20 @@ use serde::{Deserialize, Serialize};
 use sojourn_base::config_error::ConfigError;
 use sojourn_base::security::identity::is_valid_name;
 
+use crate::section::section;
+
+section! {
+    /// Every key of `[redis]`.
+    RedisSettings extends RedisConfig {
+        /// Whether a write fails if it misses the consistency level of its namespace's policy.
+        strict_consistency: bool = false,
+        /// Whether a small TTL refresh of a session is answered before it has replicated.
+        lazy_ttl_refresh: bool = true,
+        /// How long the commands of several connections may wait before the node rejects late ones. 0 means no limit.
+        queue_timeout_ms: u32 = 1_000,
+    }
+}
+
 /// Settings for the port that serves Redis clients.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]

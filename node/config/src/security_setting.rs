@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::AccessExtensions;
+use crate::access::AccessSettings;
 
 macro_rules! security_settings {
     ($($variant:ident = $name:literal;)*) => {
@@ -59,7 +59,7 @@ impl SecuritySetting {
     /// Returns whether only the nodes of one region must agree. A region may have its own passwords, and a network
     /// that needs more or less protection.
     #[must_use]
-    pub fn is_regional(self, access: &AccessExtensions) -> bool {
+    pub fn is_regional(self, access: &AccessSettings) -> bool {
         match self {
             Self::ApiKeys => access.api_keys_are_regional,
             Self::ConsolePassword

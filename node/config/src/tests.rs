@@ -1,6 +1,10 @@
 use std::collections::BTreeMap;
+use std::path::Path;
+
+use sojourn_membership::internal::MinorityPolicy;
 
 use super::*;
+use crate::settings::Settings;
 
 const MINIMAL_CONFIG: &str = r#"
 [node]
@@ -40,14 +44,15 @@ fn default_config_round_trips() {
 #[test]
 fn docs_list_every_key_with_its_default() {
     let page = sojourn_docs::Page::read("docs/reference/configuration.md").unwrap();
-    let printed: toml::Table = ExtendedConfig::default_toml().parse().unwrap();
+    let printed: toml::Table = Settings::default_toml().parse().unwrap();
     for (section, keys) in &printed {
         let keys = keys.as_table().unwrap().iter();
         let printed: BTreeMap<_, _> =
             keys.map(|(key, value)| (format!("`{key}`"), format!("`{value}`"))).collect();
         let documented = page.table_rows(section).into_iter().map(|row| (row[0].clone(), row[1].clone()));
-        // These two keys are documented but not printed, because they are unset by default.
-        let documented = documented.filter(|(key, _)| !["`founder`", "`crl_file`"].contains(&key.as_str()));
+        // These keys are documented but not printed, because they are unset by default.
+        let documented =
+            documented.filter(|(key, _)| !["`founder`", "`crl_file`", "`minority`"].contains(&key.as_str()));
         assert_eq!(
             documented.collect::<BTreeMap<_, _>>(),
             printed,
@@ -57,23 +62,55 @@ fn docs_list_every_key_with_its_default() {
 }
 
 #[test]
-fn extensions_share_their_sections_with_other_settings() {
-    let defaults = ExtendedConfig::parse(&ExtendedConfig::default_toml()).unwrap().extensions;
-    assert_eq!(defaults.replication.minority, MinorityPolicy::Serve);
-    assert!(!defaults.redis.strict_consistency);
-
+fn added_keys_share_their_sections_with_released_ones() {
     let text = format!(
         "redis.strict_consistency = true{MINIMAL_CONFIG}[replication]\nheartbeat_ms = '1s'\nminority = 'stop'"
     );
-    let ExtendedConfig { base, extensions } = ExtendedConfig::parse(&text).unwrap();
-    assert_eq!(base.replication.heartbeat_ms, 1_000);
-    assert_eq!(extensions.replication.minority, MinorityPolicy::Stop);
-    assert!(extensions.redis.strict_consistency);
+    let settings = Settings::parse(&text).unwrap();
+    assert_eq!(settings.replication.heartbeat_ms, 1_000);
+    assert_eq!(settings.replication.minority, Some(MinorityPolicy::Stop));
+    assert!(settings.redis.strict_consistency);
 
     let error = Config::parse(&text.replace("'stop'", "'halt'")).unwrap_err().to_string();
     assert_eq!(error, "line 19: replication.minority: unknown variant `halt`, expected `serve` or `stop`");
     let error = error_after_replacing("[keys]", "[redis]\nminority = 'stop'\n[keys]");
-    assert!(error.contains("unknown field `minority`"), "{error}");
+    assert!(error.starts_with("line 16: unknown field `minority`"), "{error}");
+}
+
+const GATEWAY: &str = "http.listen = '127.0.0.1:1'\nhttp.gateway = [{ name = 'a', namespace = 'a', cookie = 'a', cookie_format = 'express' }]";
+
+#[test]
+fn config_rejects_what_it_cannot_represent() {
+    for (key, lines) in [
+        ("log_age_ms_max", "engine.log_age_ms_max = '1h'"),
+        ("minority", "replication.minority = 'stop'"),
+        ("minority", "replication.minority = 'serve'"),
+        ("health_tls", "api.health_tls = true"),
+        ("health_cert_file", "api.health_cert_file = 'a'\napi.health_key_file = 'b'"),
+        ("api_keys_are_regional", "access.api_keys_are_regional = true"),
+        ("settings_allowed_to_differ", "access.settings_allowed_to_differ = ['tls.crl_file']"),
+        ("strict_consistency", "redis.strict_consistency = true"),
+        ("lazy_ttl_refresh", "redis.lazy_ttl_refresh = false"),
+        ("queue_timeout_ms", "redis.queue_timeout_ms = 0"),
+        ("cookie_format", &GATEWAY.replace("express", "django")),
+    ] {
+        let text = format!("{lines}{MINIMAL_CONFIG}");
+        Settings::parse(&text).unwrap();
+        let error = Config::parse(&text).unwrap_err().to_string();
+        assert!(error.contains(&format!("cannot represent this value of {key};")), "{error}");
+    }
+}
+
+#[test]
+fn config_keeps_what_it_can_represent() {
+    Config::parse(&Settings::default_toml()).unwrap();
+    let config =
+        Config::parse(&format!("engine.log_disk_bytes_max = '1MiB'\n{GATEWAY}{MINIMAL_CONFIG}")).unwrap();
+    assert_eq!(config.http.gateways[0].cookie_format, CookieFormat::Express);
+    assert_eq!(config.engine.log_disk_bytes_max, 1 << 20);
+    let settings = Settings::from(&config);
+    assert_eq!(settings.http.gateway[0].cookie_format, crate::http::CookieEncoding::Express);
+    assert_eq!(settings.engine.log_disk_bytes_max, Some(1 << 20));
 }
 
 #[track_caller]
@@ -231,11 +268,12 @@ fn type_and_unit_errors_name_the_key() {
 
 #[test]
 fn expands_tilde_in_every_path() {
-    let mut file: toml::Table = Config::default_toml().parse().unwrap();
+    let mut file: toml::Table = Settings::default_toml().parse().unwrap();
     let settings = file.iter_mut().flat_map(|(_, section)| section.as_table_mut().unwrap());
     let paths = settings.filter(|(key, _)| key.ends_with("file") || key.ends_with("_dir"));
     let count = paths.map(|(_, value)| *value = "~/x".into()).count();
-    let config: Config = file.try_into().unwrap();
+    let mut config: Settings = file.try_into().unwrap();
+    config.engine.log_disk_bytes_max = None;
     let mut expanded = config.clone();
     expanded.expand_home_directory(Some(Path::new("/home/ada"))).unwrap();
     assert_eq!(toml::to_string(&expanded).unwrap().matches("/home/ada/x").count(), count);

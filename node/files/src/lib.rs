@@ -3,8 +3,9 @@
 //! Nodes, the client library and the CLI share this crate. Errors never quote a file's content, because the
 //! file may be a secret.
 
+#[doc(hidden)]
+pub mod internal;
 pub mod pem;
 pub mod quantity;
 pub mod text;
-#[doc(hidden)]
-pub mod trust;
+mod trust;

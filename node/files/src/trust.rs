@@ -1,4 +1,4 @@
-//! Unstable. Verifies certificates against CAs and CRLs.
+//! Verifies certificates against CAs and CRLs.
 //!
 //! rustls checks only the first CRL with the issuer's name, and fails the handshake if a different key signed
 //! that CRL. It would therefore ignore an appended CRL, and break the rotation to a new CA with the same

@@ -1,7 +1,8 @@
 //! Defines the grant that each gRPC request requires, and filters responses by the client's grants.
 
 use sojourn_proto::{directory, export, feed, token};
-use sojourn_service::access::{Caller, Method};
+use sojourn_service::access::Caller;
+use sojourn_service::internal::Method;
 use sojourn_service::service::RequestPermit;
 use tonic::{Extensions, Status};
 

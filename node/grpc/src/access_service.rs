@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use sojourn_proto::access::v1 as pb;
 use sojourn_proto::access::v1::access_service_server::AccessService;
-use sojourn_service::access::{Caller, Method};
-use sojourn_service::service::{AccessRuleService, RequestPermit};
+use sojourn_service::access::Caller;
+use sojourn_service::internal::AccessRuleService;
+use sojourn_service::internal::Method;
+use sojourn_service::service::RequestPermit;
 use tonic::{Request, Response, Status};
 
 use crate::access::RequiresGrant;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sojourn_proto::export::v1 as pb;
 use sojourn_proto::export::v1::backup_service_server::BackupService;
-use sojourn_service::service::RecordExportService;
+use sojourn_service::internal::RecordExportService;
 use tonic::{Request, Response, Status};
 
 use super::handler::RequestHandler;

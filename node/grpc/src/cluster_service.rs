@@ -170,6 +170,7 @@ impl ClusterService for ClusterServiceImpl {
         let (raft_log_term, raft_log_index) =
             self.membership_handle.last_log_term_and_index().await.unwrap_or_default();
         let disk = handler.disk_usage(&self.disk_store).await;
+        let record = *handler.cluster_record.borrow();
         Ok(Response::new(pb::GetStatusResponse {
             node: local_node.map(|node| encode_member(node, &membership)),
             cluster_id: membership.cluster_id.clone(),
@@ -199,6 +200,11 @@ impl ClusterService for ClusterServiceImpl {
             raft_log_index,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             data_format: sojourn_storage::store::keys::DISK_FORMAT_VERSION,
+            commit: sojourn_base::internal::commit().to_owned(),
+            cluster_data_format: record.cluster_format,
+            required_data_format: record.required_format,
+            minority: record.effective_minority(handler.configured_minority).as_str().to_owned(),
+            is_minority_inherited: handler.configured_minority.or(record.minority).is_none(),
             in_sync: Some(in_sync),
             reads_total: handler.coordinator.counters.read_count(),
             writes_total: handler.coordinator.counters.write_count(),

@@ -1,16 +1,100 @@
-//! Deprecated names from earlier releases. The crate root re-exports them.
+//! Adapters for released types, and deprecated names. The crate root re-exports them.
 
 #![allow(deprecated, reason = "deprecated items refer to each other")]
 
 use std::sync::Arc;
 
-use sojourn_replication::ForwardHandler;
+use sojourn_base::env::Environment;
+use sojourn_base::security::{NodeTls, SessionIdKeys};
+use sojourn_base::telemetry::{LoggingHandle, Readiness, RequestCounters};
+use sojourn_config::Config;
+use sojourn_membership::{MembershipHandle, MembershipWatch};
+use sojourn_model::session::ReplicaId;
+use sojourn_model::tokens::TokenIssuer;
+use sojourn_replication::{ForwardHandler, Replication};
+use sojourn_service::access::AccessControl;
+use sojourn_storage::engine::Engine;
+use sojourn_storage::store::Store;
 use tonic::service::Routes;
 
-use crate::{ApiDependencies, GrpcApi, Metrics, StreamShutdown, TokenEndpointError};
+use crate::services::GrpcApiInputs;
+use crate::{GrpcApi, Metrics, StreamShutdown, TokenEndpointError};
 
 #[doc(hidden)]
 pub use sojourn_replication::Broadcast;
+
+/// The dependencies for constructing an `Api`.
+pub struct ApiDependencies<'a> {
+    /// The storage engine, which stores this node's sessions.
+    pub engine: Arc<Engine>,
+    /// The replication layer, for communicating with other replicas.
+    pub replication: Arc<Replication>,
+    /// A watch on the cluster membership and the partition layout.
+    pub membership: MembershipWatch,
+    /// The handle for proposing membership changes.
+    pub members: MembershipHandle,
+    /// This node's replica ID.
+    pub replica: ReplicaId,
+    /// The on-disk store. The API uses it only to report disk usage and compactions.
+    pub store: Arc<dyn Store>,
+    /// The clock, randomness, network and task spawner, all of which the simulator replaces.
+    pub env: Environment,
+    /// The counters for request metrics.
+    pub counters: Arc<RequestCounters>,
+    /// The flag that says whether the node accepts requests. The API only reads it.
+    pub readiness: Arc<Readiness>,
+    /// The node's health check result, which the gRPC health service keeps up to date. It is true while the
+    /// node accepts requests, has no fault and is in sync with its region.
+    pub serving: Arc<Readiness>,
+    /// The signals that close streams during shutdown.
+    pub endings: StreamShutdown,
+    /// The secret with which [`sojourn_model::session::Key::derive_for_cluster_wide_record`] derives the storage keys of records that
+    /// every node stores, such as policies. The secret is derived from the cluster key.
+    pub key_secret: [u8; 32],
+    /// The keys that are used to hash session IDs.
+    pub id_keys: SessionIdKeys,
+    /// The node's TLS configuration, for reporting when its certificate expires.
+    pub tls: NodeTls,
+    /// The node's configuration, which provides the request limits.
+    pub config: &'a Config,
+    /// The handle for changing the log filter at runtime, or `None` if the process has not set up Sojourn's
+    /// logging.
+    pub logs: Option<Arc<LoggingHandle>>,
+    /// The number of CPU cores available to the process, or 0 if unknown.
+    pub cores: u32,
+    /// The access control state, which authorizes clients.
+    pub access: Arc<AccessControl>,
+    /// The signer and verifier of access tokens.
+    pub tokens: Arc<TokenIssuer>,
+}
+
+impl GrpcApi {
+    /// Creates the node's gRPC API.
+    #[must_use]
+    pub fn new(parts: ApiDependencies<'_>) -> Self {
+        Self::from_inputs(GrpcApiInputs {
+            config: &parts.config.into(),
+            engine: parts.engine,
+            replication: parts.replication,
+            membership: parts.membership,
+            members: parts.members,
+            replica: parts.replica,
+            store: parts.store,
+            env: parts.env,
+            counters: parts.counters,
+            readiness: parts.readiness,
+            serving: parts.serving,
+            endings: parts.endings,
+            key_secret: parts.key_secret,
+            id_keys: parts.id_keys,
+            tls: parts.tls,
+            logs: parts.logs,
+            cores: parts.cores,
+            access: parts.access,
+            tokens: parts.tokens,
+        })
+    }
+}
 
 #[deprecated(note = "renamed to `GrpcApi`")]
 #[doc(hidden)]

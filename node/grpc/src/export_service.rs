@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use sojourn_proto::export::v1 as pb;
 use sojourn_proto::export::v1::export_service_server::ExportService;
-use sojourn_service::service::RecordExportService;
+use sojourn_service::internal::RecordExportService;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 

@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use sojourn_base::telemetry::{RequestMethod, TraceSampler};
 use sojourn_base::transport::LogoutTasks;
+use sojourn_membership::internal::{ClusterRecord, MinorityPolicy};
 use sojourn_model::session::{DecodeError, Key};
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_replication::Replication;
 use sojourn_service::access::AccessControl;
 use sojourn_service::coordinator::{AttemptError, LiveSessionRecord, RequestCoordinator};
-use sojourn_service::readiness::ReadinessMonitor;
+use sojourn_service::internal::IdOptions;
+use sojourn_service::internal::readiness::ReadinessMonitor;
 use sojourn_service::service::{
-    BatchRead, IdOptions, RequestPermit, RequestSource, RequestWaitReason, SessionRequest,
-    SessionRequestService,
+    BatchRead, RequestPermit, RequestSource, RequestWaitReason, SessionRequest, SessionRequestService,
 };
 use tracing::Span;
 
@@ -36,6 +37,8 @@ pub(super) struct RequestHandler {
     pub(super) trace_sampler: TraceSampler,
     /// The number of CPU cores available to the process, or 0 if unknown.
     pub(super) cpu_cores: u32,
+    pub(super) cluster_record: tokio::sync::watch::Receiver<ClusterRecord>,
+    pub(super) configured_minority: Option<MinorityPolicy>,
     pub(super) access_control: Arc<AccessControl>,
 }
 

@@ -20,6 +20,8 @@ mod feed_service;
 mod forwarded;
 mod handler;
 mod health;
+#[doc(hidden)]
+pub mod internal;
 mod keep_alive;
 mod metrics;
 mod node_changes;
@@ -33,13 +35,10 @@ mod stats;
 mod stream_shutdown;
 mod timeout;
 mod token_service;
+mod upgrade_service;
 
 pub use metrics::Metrics;
-#[doc(hidden)]
-pub use services::HTTP_PORT_SERVICES;
-pub use services::{APPLICATION_SERVICES, ApiDependencies, GrpcApi};
-#[doc(hidden)]
-pub use settings::{LocalSettings, SettingsMonitor, deviating_nodes};
+pub use services::{APPLICATION_SERVICES, GrpcApi};
 pub use sojourn_replication::PubSubBroadcast;
 #[doc(inline)]
 pub use sojourn_service::service::tokens::{
@@ -49,5 +48,4 @@ pub use stream_shutdown::StreamShutdown;
 
 pub use sojourn_base::status;
 
-#[doc(hidden)]
 pub use crate::compat::*;

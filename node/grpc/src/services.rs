@@ -7,7 +7,8 @@ use sojourn_base::env::Environment;
 use sojourn_base::security::{NodeTls, PasswordStore, SessionIdKeys};
 use sojourn_base::telemetry::{LoggingHandle, Readiness, RequestCounters, TraceSampler};
 use sojourn_base::transport::{LogoutTasks, PeerChannels};
-use sojourn_config::{Config, KeyFiles};
+use sojourn_config::KeyFiles;
+use sojourn_config::internal::Settings;
 use sojourn_membership::{MembershipHandle, MembershipWatch};
 use sojourn_model::session::ReplicaId;
 use sojourn_model::tokens::TokenIssuer;
@@ -15,6 +16,7 @@ use sojourn_proto::access::v1::access_service_server::AccessServiceServer;
 use sojourn_proto::cluster::v1::DiskKey;
 use sojourn_proto::cluster::v1::cluster_service_server::ClusterServiceServer;
 use sojourn_proto::cluster::v1::region_service_server::RegionServiceServer;
+use sojourn_proto::cluster::v1::upgrade_service_server::UpgradeServiceServer;
 use sojourn_proto::directory::v1::adoption_service_server::{self, AdoptionServiceServer};
 use sojourn_proto::directory::v1::directory_service_server::DirectoryServiceServer;
 use sojourn_proto::directory::v1::erasure_service_server::{self, ErasureServiceServer};
@@ -27,11 +29,10 @@ use sojourn_proto::token::v1::token_service_server::TokenServiceServer;
 use sojourn_replication::{ForwardHandler, RemoteSessionLookupService, Replication};
 use sojourn_service::access::AccessControl;
 use sojourn_service::coordinator::{CoordinatorDependencies, RequestCoordinator};
-use sojourn_service::readiness::{ReadinessMonitor, Verdict};
+use sojourn_service::internal::readiness::{ReadinessMonitor, Verdict};
+use sojourn_service::internal::{AccessRuleService, ChangeFeedService, RecordExportService};
+use sojourn_service::service::SessionRequestService;
 use sojourn_service::service::tokens::{AccessTokenService, HttpOperations, TokenEndpoints};
-use sojourn_service::service::{
-    AccessRuleService, ChangeFeedService, RecordExportService, SessionRequestService,
-};
 use sojourn_storage::engine::Engine;
 use sojourn_storage::store::Store;
 use tokio::sync::watch;
@@ -56,6 +57,7 @@ use super::session_service::SessionServiceImpl;
 use super::settings::{SettingsMonitor, SettingsServiceImpl, follow_peers};
 use super::stream_shutdown::StreamShutdown;
 use super::token_service::TokenServiceImpl;
+use super::upgrade_service::UpgradeServiceImpl;
 
 /// The gRPC services that a client can reach with an API key, except for the erasure service.
 pub const APPLICATION_SERVICES: [&str; 3] = [
@@ -64,8 +66,7 @@ pub const APPLICATION_SERVICES: [&str; 3] = [
     sojourn_proto::token::v1::token_service_server::SERVICE_NAME,
 ];
 
-/// Unstable. All services of the HTTP port. The length of [`APPLICATION_SERVICES`] is part of its released type.
-#[doc(hidden)]
+/// All services of the HTTP port. The length of [`APPLICATION_SERVICES`] is part of its released type.
 pub const HTTP_PORT_SERVICES: &[&str] = {
     let [sessions, directory, tokens] = APPLICATION_SERVICES;
     &[
@@ -78,7 +79,7 @@ pub const HTTP_PORT_SERVICES: &[&str] = {
 };
 
 /// The dependencies for constructing an `Api`.
-pub struct ApiDependencies<'a> {
+pub struct GrpcApiInputs<'a> {
     /// The storage engine, which stores this node's sessions.
     pub engine: Arc<Engine>,
     /// The replication layer, for communicating with other replicas.
@@ -110,7 +111,7 @@ pub struct ApiDependencies<'a> {
     /// The node's TLS configuration, for reporting when its certificate expires.
     pub tls: NodeTls,
     /// The node's configuration, which provides the request limits.
-    pub config: &'a Config,
+    pub config: &'a Settings,
     /// The handle for changing the log filter at runtime, or `None` if the process has not set up Sojourn's
     /// logging.
     pub logs: Option<Arc<LoggingHandle>>,
@@ -139,10 +140,11 @@ pub struct GrpcApi {
 }
 
 impl GrpcApi {
-    /// Creates the node's gRPC API from `parts`, including the request handler that all of its services
+    /// Unstable. Creates the node's gRPC API from `parts`, including the request handler that all of its services
     /// share.
     #[must_use]
-    pub fn new(parts: ApiDependencies<'_>) -> Self {
+    #[doc(hidden)]
+    pub fn from_inputs(parts: GrpcApiInputs<'_>) -> Self {
         let lookups = RemoteSessionLookupService::new(
             parts.engine.clone(),
             parts.replication.clone(),
@@ -158,7 +160,7 @@ impl GrpcApi {
             replica: parts.replica,
             region: parts.config.node.region.clone(),
             env: parts.env,
-            config: parts.config.api.clone(),
+            config: parts.config.api.released.clone(),
             limits: parts.config.session.clone(),
             counters: parts.counters,
             readiness: parts.readiness,
@@ -192,6 +194,8 @@ impl GrpcApi {
             message_bytes_max: parts.config.transport.message_bytes_max,
             trace_sampler: TraceSampler::new(&parts.config.telemetry),
             cpu_cores: parts.cores,
+            cluster_record: parts.members.watch_cluster_record(),
+            configured_minority: parts.config.replication.minority,
             access_control: parts.access,
         });
         Self {
@@ -357,11 +361,17 @@ impl GrpcApi {
         let region = RegionServiceServer::new(RegionServiceImpl { handler: self.handler.clone() })
             .max_decoding_message_size(bytes_max)
             .max_encoding_message_size(bytes_max);
+        let upgrade = UpgradeServiceServer::new(UpgradeServiceImpl {
+            handler: self.handler.clone(),
+            membership: self.membership_handle.clone(),
+        })
+        .max_decoding_message_size(bytes_max);
         let health = health::start_health_service(&self.handler, &self.readiness_for_health_checks);
         let routes = self
             .application_routes()
             .add_service(cluster)
             .add_service(region)
+            .add_service(upgrade)
             .add_service(self.access_service())
             .add_service(feeds)
             .add_service(explanations)

@@ -15,10 +15,13 @@
 //!
 //! Start with `router.rs`.
 
+mod compat;
 mod connect;
 mod connection;
 mod gateway;
 mod grpc;
+#[doc(hidden)]
+pub mod internal;
 mod oidc;
 mod pacing;
 mod request;
@@ -26,4 +29,5 @@ mod response;
 mod router;
 mod server;
 
-pub use server::{HttpPortError, HttpPortFiles, HttpServer, HttpServerDependencies};
+pub use compat::HttpServerDependencies;
+pub use server::{HttpPortError, HttpPortFiles, HttpServer};

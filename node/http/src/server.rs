@@ -12,7 +12,8 @@ use sojourn_base::security::{NodeTls, ServerCertificate, TlsError};
 use sojourn_base::transport::{
     ClientBufferBudget, LogoutTasks, LruConnectionSlots, TransportLimits, UnauthenticatedBufferBudget,
 };
-use sojourn_config::{Config, ConfigExtensions, HttpConfig};
+use sojourn_config::HttpConfig;
+use sojourn_config::internal::Settings;
 use sojourn_grpc::{GrpcApi, HttpOperations};
 use sojourn_service::access::AccessControl;
 use tokio_util::sync::CancellationToken;
@@ -80,9 +81,9 @@ impl HttpPortFiles {
 }
 
 /// The dependencies for constructing an [`HttpServer`].
-pub struct HttpServerDependencies<'a> {
+pub struct HttpServerInputs<'a> {
     /// The node's configuration.
-    pub config: &'a Config,
+    pub config: &'a Settings,
     /// The files that the configuration refers to.
     pub files: HttpPortFiles,
     /// The services that handle the requests.
@@ -123,11 +124,12 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    /// Creates the server.
+    /// Unstable. Creates the server.
     ///
     /// # Errors
     /// Fails only if the binary was built with invalid protobuf descriptors.
-    pub fn new(mut parts: HttpServerDependencies<'_>) -> Result<Self, HttpPortError> {
+    #[doc(hidden)]
+    pub fn from_inputs(mut parts: HttpServerInputs<'_>) -> Result<Self, HttpPortError> {
         let config = &parts.config.http;
         let schema = Schema::load()?;
         let operations = Arc::new(parts.grpc_api.http_operations());
@@ -141,7 +143,7 @@ impl HttpServer {
             openapi_json: schema.openapi_json().into(),
             schema,
             gateways: config
-                .gateways
+                .gateway
                 .iter()
                 .map(|gateway| (gateway.name.clone(), Gateway::new(gateway)))
                 .collect(),
@@ -163,18 +165,6 @@ impl HttpServer {
             own_certificate: parts.files.certificate,
             node_tls: parts.node_tls,
         })
-    }
-
-    /// Unstable. Applies the settings that [`Config`] cannot express.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_extensions(mut self, extensions: &ConfigExtensions) -> Self {
-        for (name, format) in &extensions.cookie_formats {
-            if let Some(gateway) = self.gateways.get_mut(name) {
-                gateway.cookie_format = *format;
-            }
-        }
-        self
     }
 
     /// Accepts connections until `stopping` is canceled. Open connections then finish their requests and close.

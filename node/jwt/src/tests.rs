@@ -4,7 +4,9 @@ use jsonwebtoken::DecodingKeyKind;
 use jsonwebtoken::jwk::Jwk;
 use serde::Deserialize;
 
-use super::*;
+use jsonwebtoken::{Algorithm, DecodingKey};
+
+use crate::internal::verify;
 
 const MESSAGE: &str = "header.claims";
 

@@ -57,8 +57,8 @@ pub(super) async fn register_node_until_committed(
 }
 
 /// Waits up to [`ZONE_ANNOUNCEMENT_RETRY_INTERVAL`] for Raft to commit this node's availability zone, and
-/// returns whether it was committed. The leader does not commit zones while any member runs a release that
-/// does not support them.
+/// returns whether it was committed. A leader of the previous release commits no zone until it has heard
+/// from every member.
 async fn wait_until_local_zone_committed(core: &MembershipCore) -> bool {
     let mut view = core.membership_watch.clone();
     let committed = view.wait_for(|view| {

@@ -1,15 +1,19 @@
 //! Fetches the committed cluster state from another node.
 //!
 //! The nodes of a region serve only under the same layout. A node that the Raft leader cannot reach would
-//! otherwise stay excluded from its region after a rebalancing.
+//! otherwise stay excluded from its region after a rebalancing, and reject the links of nodes that have joined.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use sojourn_base::transport::ExpectedPeerIdentity;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use sojourn_model::session::ReplicaId;
+use sojourn_proto::membership::v1::MeetResponse;
 
-use super::ClusterState;
 use super::core::MembershipCore;
+use super::raft_types::RaftPeer;
+use super::{ClusterState, Node, NodeState, disk};
 
 const REQUEST_INTERVAL_MIN: Duration = Duration::from_millis(200);
 
@@ -18,6 +22,45 @@ impl MembershipCore {
         let fetched = self.fetched_state.borrow().clone();
         std::cmp::max_by_key(fetched, self.committed_state.borrow().clone(), |state| state.epoch)
     }
+
+    /// Returns the other members according to the newest known state, at their latest addresses.
+    pub(super) fn other_members(&self) -> Vec<Node> {
+        let state = self.newest_state();
+        let view = self.membership_watch.borrow().clone();
+        // The view of a new node starts from the response to its join request.
+        let mut nodes = if state.epoch > view.epoch { state.nodes.clone() } else { view.nodes.clone() };
+        self.address_exchange.address_book.borrow().copy_addresses_into(&mut nodes);
+        nodes.remove(&self.local_replica_id);
+        nodes.into_values().filter(|node| node.state != NodeState::Removed).collect()
+    }
+
+    /// Adopts the state of `node` if it is newer. Returns `None` unless the node has sent one.
+    pub(super) async fn fetch_state_from(&self, node: &Node) -> Option<MeetResponse> {
+        let expect = RaftPeer::from_node(node).expected_identity();
+        let response = self.peer_clients.fetch_state(&node.address, expect, self.local_replica_id).await;
+        let response = response
+            .inspect_err(|error| sojourn_base::debug!(peer = %node.replica, %error, "cannot fetch the cluster state from a peer"))
+            .ok()?;
+        let state: ClusterState = disk::decode_json(&response.state).ok()?;
+        self.fetched_state.send_if_modified(|fetched| {
+            let is_newer = state.epoch > fetched.epoch;
+            if is_newer {
+                *fetched = Arc::new(state);
+            }
+            is_newer
+        });
+        Some(response)
+    }
+
+    /// A certificate does not prove membership, so only the known members can introduce `newcomer`.
+    async fn ask_members_about(&self, newcomer: ReplicaId) {
+        // Raft usually delivers the join meanwhile.
+        tokio::time::sleep(REQUEST_INTERVAL_MIN).await;
+        let members = self.other_members();
+        let mut requests: FuturesUnordered<_> =
+            members.iter().map(|node| self.fetch_state_from(node)).collect();
+        while !self.newest_state().nodes.contains_key(&newcomer) && requests.next().await.is_some() {}
+    }
 }
 
 /// Fetches the state of each peer that is reported to be ahead.
@@ -25,14 +68,11 @@ pub(super) async fn fetch_state_from_peers_ahead(core: Arc<MembershipCore>) {
     let mut peer_ahead = core.peer_ahead.subscribe();
     while peer_ahead.changed().await.is_ok() {
         let peer = *peer_ahead.borrow();
-        let Some(node) = core.membership_watch.borrow().nodes.get(&peer).cloned() else { continue };
-        let expect = ExpectedPeerIdentity::Node { name: node.name, region: node.region };
-        match core.peer_clients.fetch_state(&node.address, expect, core.local_replica_id).await {
-            Ok(Some(state)) if state.epoch > core.newest_state().epoch => {
-                core.fetched_state.send_replace(Arc::new(state));
-            }
-            Ok(_) => {}
-            Err(error) => sojourn_base::debug!(%peer, %error, "cannot fetch the cluster state from a peer"),
+        let node = core.membership_watch.borrow().nodes.get(&peer).cloned();
+        match node {
+            Some(node) => drop(core.fetch_state_from(&node).await),
+            None if sojourn_model::injected_bug!(NewcomerStaysUnknown) => {}
+            None => core.ask_members_about(peer).await,
         }
         tokio::time::sleep(REQUEST_INTERVAL_MIN).await;
         peer_ahead.mark_unchanged();

@@ -1,7 +1,6 @@
 //! The state that all membership tasks share, and the logic for proposing changes.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use openraft::error::{ClientWriteError, RaftError};
@@ -11,6 +10,7 @@ use sojourn_model::session::ReplicaId;
 use tokio::sync::watch;
 
 use super::addresses::AddressExchange;
+use super::cluster_record::RecordKeeper;
 use super::confirmed_peers::UnknownPeerVerifier;
 use super::disk::MembershipStore;
 use super::log_store::RaftLogStore;
@@ -43,8 +43,7 @@ pub(super) struct MembershipCore {
     /// The monotonic time until which this node stays out of Raft elections, because it was restored from an
     /// old disk snapshot. Zero if the node has not been restored or has caught up.
     pub(super) abstain_from_elections_until: Mutex<Duration>,
-    /// The data format that a new node must support. Zero until the cluster has switched to format 8.
-    pub(super) required_data_format: AtomicU32,
+    pub(super) record: Arc<RecordKeeper>,
     /// The last peer that was reported to have a newer layout.
     pub(super) peer_ahead: watch::Sender<ReplicaId>,
     /// A committed state from another node, which may be ahead of `committed_state`.
@@ -131,12 +130,7 @@ impl MembershipCore {
         timeout: Duration,
     ) -> Result<LocalProposalResult, MembershipError> {
         let view = self.membership_watch.borrow().clone();
-        let mut change = change.with_joining_node_weight_resolved(&view.nodes);
-        super::zones::clear_zone_unless_all_support_it(
-            &mut change,
-            &view.nodes,
-            &self.address_exchange.address_book.borrow(),
-        );
+        let change = change.with_joining_node_weight_resolved(&view.nodes);
         let write = tokio::time::timeout(timeout, self.raft.client_write(change));
         match write.await {
             Err(_) => Err(no_leader_error("a majority of the Raft voters is unreachable")),

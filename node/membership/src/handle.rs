@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use sojourn_base::env::Environment;
@@ -52,7 +51,7 @@ impl MembershipHandle {
         channels: Arc<dyn PeerChannels>,
         startup_service: &StartupService,
     ) -> Result<Self, MembershipError> {
-        start::start_membership_service(local, config, store, env, channels, startup_service).await
+        start::start_membership_service(local, config, None, store, env, channels, startup_service).await
     }
 
     /// Returns a receiver that provides the current membership and notifies of changes.
@@ -127,12 +126,6 @@ impl MembershipHandle {
     #[doc(hidden)]
     pub fn catch_up_with(&self, peer: ReplicaId) {
         self.membership_core.peer_ahead.send_replace(peer);
-    }
-
-    /// Unstable. Rejects future join requests from new nodes that do not support the data format `format`.
-    #[doc(hidden)]
-    pub fn require_data_format(&self, format: u32) {
-        self.membership_core.required_data_format.fetch_max(format, Ordering::Relaxed);
     }
 
     /// Waits until a read or write of the membership data fails with a disk error, and returns the error.

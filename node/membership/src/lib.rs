@@ -11,6 +11,7 @@
 //! - `addresses`: nodes exchange their addresses directly, without waiting for a Raft commit.
 //! - `bootstrap`: ensures that a cluster is created only once.
 //! - `cluster_key`: checks that all nodes use the same cluster key.
+//! - `cluster_record`: the cluster's data format, and how an upgrade is finalized.
 //!
 //! Start with `state/mod.rs`, and then read `start.rs`.
 
@@ -22,6 +23,7 @@ mod bootstrap;
 mod catch_up;
 mod change;
 mod cluster_key;
+mod cluster_record;
 mod compat;
 mod config;
 mod confirmed_peers;
@@ -32,6 +34,8 @@ mod error;
 mod failures;
 mod handle;
 mod identity;
+#[doc(hidden)]
+pub mod internal;
 mod join;
 mod log_store;
 mod network;
@@ -49,7 +53,6 @@ mod state_machine;
 mod unknown_peers;
 mod view;
 mod voters;
-mod zones;
 
 pub use addresses::{AddressAnnouncement, AddressBook};
 pub use bootstrap::StartupService;

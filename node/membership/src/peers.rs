@@ -11,10 +11,12 @@ use sojourn_base::transport::{ExpectedPeerIdentity, PeerChannels};
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::membership::v1::membership_service_client::MembershipServiceClient;
 use sojourn_proto::membership::v1::{Announcement, JoinRequest, MeetRequest, MeetResponse, ProposeRequest};
+use sojourn_storage::store::keys::DISK_FORMAT_VERSION;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::bootstrap::NODE_STARTING_STATUS_DETAILS;
+use super::cluster_record::{ClusterRecord, RecordKeeper};
 use super::identity::decode_hex;
 use super::{
     ChangeOutcome, ChangeRejection, ClusterState, JoinCandidate, MembershipChange, MembershipError,
@@ -32,6 +34,8 @@ pub(super) struct PeerClients {
     pub(super) request_timeout: Duration,
     /// This node's view of the membership, or `None` until the node has joined.
     pub(super) membership_watch: Option<MembershipWatch>,
+    /// `None` for a caller that is not a running node.
+    pub(super) record: Option<Arc<RecordKeeper>>,
 }
 
 impl PeerClients {
@@ -67,7 +71,7 @@ impl PeerClients {
             weight: candidate.weight,
             zone: candidate.zone.clone(),
             supports_zones: true,
-            data_format: sojourn_storage::store::keys::DISK_FORMAT_VERSION,
+            data_format: DISK_FORMAT_VERSION,
             store_id: decode_hex(&candidate.store_id).unwrap_or_default().into(),
             keeps_weight: candidate.keeps_weight,
             epoch: self.membership_epoch(),
@@ -80,6 +84,10 @@ impl PeerClients {
         let invalid_id = || Status::data_loss("the response has no valid replica ID");
         let replica = u16::try_from(response.replica_id).ok().filter(|id| *id > 0);
         let replica = replica.ok_or_else(|| error_from_status(address, &invalid_id()))?;
+        // A new node must have the record before it saves its replica ID. Members get it only from members.
+        if let (Some(keeper), Some(record), None) = (&self.record, &response.record, &self.membership_watch) {
+            keeper.merge(ClusterRecord::from_message(record)).await?;
+        }
         Ok((ReplicaId(replica), disk::decode_json(&response.state)?))
     }
 
@@ -97,17 +105,16 @@ impl PeerClients {
         self.meet(address, expect, request).await
     }
 
-    /// Returns the newest cluster state that the node at `address` knows, or `None` if its release cannot send it.
+    /// Requests the newest cluster state that the node at `address` knows.
     pub(super) async fn fetch_state(
         &self,
         address: &str,
         expect: ExpectedPeerIdentity,
         local_replica: ReplicaId,
-    ) -> Result<Option<ClusterState>, MembershipError> {
+    ) -> Result<MeetResponse, MembershipError> {
         let request =
             MeetRequest { replica_id: local_replica.0.into(), wants_state: true, ..MeetRequest::default() };
-        let state = self.meet(address, expect, request).await?.state;
-        Ok((!state.is_empty()).then(|| disk::decode_json(&state)).transpose()?)
+        self.meet(address, expect, request).await
     }
 
     async fn meet(
@@ -116,11 +123,21 @@ impl PeerClients {
         expect: ExpectedPeerIdentity,
         request: MeetRequest,
     ) -> Result<MeetResponse, MembershipError> {
-        let request =
-            MeetRequest { cluster_id: self.cluster_id.clone(), epoch: self.membership_epoch(), ..request };
+        let request = MeetRequest {
+            cluster_id: self.cluster_id.clone(),
+            epoch: self.membership_epoch(),
+            record: self.record.as_deref().map(RecordKeeper::to_message),
+            ..request
+        };
         let mut client = self.client_for_address(address, expect.clone());
         match await_response_with_timeout(self.request_timeout, client.meet(request)).await {
-            Ok(response) => Ok(response),
+            Ok(response) => {
+                if let (Some(keeper), Some(view)) = (&self.record, &self.membership_watch) {
+                    let view = view.borrow().clone();
+                    keeper.merge_from_member(response.record.as_ref(), &view).await?;
+                }
+                Ok(response)
+            }
             Err(status) => {
                 // Drop the cached channel. A dead connection can appear to be open long after the peer has
                 // restarted.
@@ -140,8 +157,11 @@ impl PeerClients {
         change: &MembershipChange,
         timeout: Duration,
     ) -> Result<ChangeOutcome, MembershipError> {
-        let request =
-            ProposeRequest { cluster_id: self.cluster_id.clone(), change: disk::encode_json(change)?.into() };
+        let request = ProposeRequest {
+            cluster_id: self.cluster_id.clone(),
+            change: disk::encode_json(change)?.into(),
+            data_format: DISK_FORMAT_VERSION,
+        };
         let mut client = self.client_for_address(address, expect);
         let response =
             await_response_with_timeout(timeout.min(self.request_timeout), client.propose(request)).await;
@@ -166,6 +186,7 @@ pub async fn fetch_key_fingerprints(
         message_bytes_max: 4 << 20,
         request_timeout,
         membership_watch: None,
+        record: None,
     };
     // Replica ID 0 identifies a caller that is not a member. The peer then returns only its key fingerprint.
     let anonymous = ReplicaId(0);

@@ -2,7 +2,6 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -64,7 +63,7 @@ impl MembershipService for MembershipServiceImpl {
             request.epoch,
         )?;
         self.check_cluster_key(&candidate, KeyFingerprint::from_bytes(&request.key_fingerprint))?;
-        self.check_release(&candidate, request.supports_zones, request.data_format)?;
+        self.check_release(&candidate, request.data_format)?;
         // Use half of the request timeout, so that the joining node still receives the response if the
         // cluster has no leader.
         let timeout = Duration::from_millis(self.core.config.call_timeout_ms / 2);
@@ -83,13 +82,20 @@ impl MembershipService for MembershipServiceImpl {
         self.check_cluster_id(&request.get_ref().cluster_id)?;
         check_caller_is_member(&self.core.membership_watch.borrow(), &name, &region)?;
         let change: MembershipChange = decode_payload(&request.get_ref().change)?;
+        // A member announces itself at each start, so this stops the previous release on a snapshot of its disk.
+        // The format is the caller's, so it says nothing about a node whose announcement the caller relays.
+        if let MembershipChange::Join(candidate) = &change
+            && (&candidate.name, &candidate.region) == (&name, &region)
+        {
+            self.check_release(candidate, request.get_ref().data_format)?;
+        }
         let outcome = self.core.propose_as_leader(&change).await.map_err(error_to_status)?;
         Ok(Response::new(ProposeResponse { outcome: encode_payload(&outcome)? }))
     }
 
     async fn meet(&self, request: Request<MeetRequest>) -> Result<Response<MeetResponse>, Status> {
         let (name, region) = authenticate_node(&request)?;
-        let MeetRequest { cluster_id, replica_id, announcements: received, epoch, wants_state } =
+        let MeetRequest { cluster_id, replica_id, announcements: received, epoch, wants_state, record } =
             request.into_inner();
         self.check_cluster_id(&cluster_id)?;
         let core = &self.core;
@@ -103,11 +109,15 @@ impl MembershipService for MembershipServiceImpl {
         self.stop_if_bootstrapped_twice(&caller)?;
         // A valid certificate is not enough to announce other nodes' addresses. A caller that is not a known
         // member may announce only its own address.
-        let is_member = is_known_member(&core.membership_watch.borrow(), &caller, epoch)?;
+        let view = core.membership_watch.borrow().clone();
+        let is_member = is_known_member(&view, &caller, epoch)?;
+        let record = record.as_ref().filter(|_| is_member);
+        core.record.merge_from_member(record, &view).await.map_err(|error| error_to_status(error.into()))?;
+        let record = Some(core.record.to_message());
         if wants_state {
             let state =
                 is_member.then(|| encode_payload(&*core.newest_state())).transpose()?.unwrap_or_default();
-            return Ok(Response::new(MeetResponse { state, ..MeetResponse::default() }));
+            return Ok(Response::new(MeetResponse { state, record, ..MeetResponse::default() }));
         }
         let is_about_caller = |received: &Announcement| received.replica_id == replica_id;
         let received =
@@ -119,6 +129,7 @@ impl MembershipService for MembershipServiceImpl {
             replica_id,
             key_fingerprint,
             announcements,
+            record,
             ..MeetResponse::default()
         }))
     }
@@ -215,23 +226,16 @@ impl MembershipServiceImpl {
         self.core.membership_watch.borrow().nodes.values().any(|node| node.store_id == candidate.store_id)
     }
 
-    /// Rejects a new node whose replication links would be rejected. It would report ready without serving any
+    /// Rejects a node whose replication links would be rejected. It would report ready without serving any
     /// request, and would block rebalancing.
-    fn check_release(
-        &self,
-        candidate: &JoinCandidate,
-        supports_zones: bool,
-        data_format: u32,
-    ) -> Result<(), Status> {
-        let required_format = self.core.required_data_format.load(Ordering::Relaxed);
-        // The cluster switched formats only after every member had reported its support on a link.
-        let rule = if data_format < required_format && !self.is_member(candidate) {
-            format!("must be upgraded: this cluster uses data format {required_format}")
-        } else if !supports_zones {
-            "must be upgraded: this cluster needs release 08c6f67b or later".to_owned()
-        } else {
+    fn check_release(&self, candidate: &JoinCandidate, data_format: u32) -> Result<(), Status> {
+        let record = self.core.record.get();
+        let required_format = record.required_format;
+        // A rejection stops the node. A member that has rolled back only delays finalizing, so it keeps serving.
+        if data_format >= required_format || (self.is_member(candidate) && !record.is_finalized()) {
             return Ok(());
-        };
+        }
+        let rule = format!("must be upgraded: this cluster uses data format {required_format}");
         let refusal = ChangeRejection::Invalid { what: "the node's release".to_owned(), rule };
         sojourn_base::warn!(name = candidate.name, region = candidate.region, %refusal, "rejected a node");
         Err(change_rejection_to_grpc_status(&refusal))
@@ -291,7 +295,11 @@ impl MembershipServiceImpl {
         // The state omits any rebalancing in progress. That is safe, because the new node serves nothing
         // until a later state activates it.
         let state = ClusterState::from_view(&self.core.membership_watch.borrow());
-        Ok(Response::new(JoinResponse { replica_id: u32::from(replica.0), state: encode_payload(&state)? }))
+        Ok(Response::new(JoinResponse {
+            replica_id: u32::from(replica.0),
+            state: encode_payload(&state)?,
+            record: Some(self.core.record.to_message()),
+        }))
     }
 }
 

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::addresses::{AddressExchange, SavedPeerAddresses};
 use super::announce::register_node_until_committed;
 use super::bootstrap::{BootstrapOrJoinContext, obtain_replica_id};
+use super::cluster_record::{ClusterRecord, MinorityPolicy, RecordKeeper};
 use super::core::MembershipCore;
 use super::disk::MembershipStore;
 use super::error::ensure_not_removed;
@@ -36,24 +37,35 @@ use super::{
 /// The replica ID of the node that bootstraps the cluster.
 pub(super) const BOOTSTRAP_REPLICA_ID: ReplicaId = ReplicaId(1);
 
-/// Bootstraps, joins or resumes the cluster's Raft group on this node.
+/// Bootstraps, joins or resumes the cluster's Raft group on this node. A new cluster records `minority`, or else
+/// [`MinorityPolicy::Stop`].
 ///
 /// The future is boxed so that the Raft code is compiled once, in this crate. The body of an `async fn` is
 /// compiled in each crate that awaits it.
-pub(super) fn start_membership_service(
+pub fn start_membership_service(
     local_node: LocalNode,
     config: MembershipConfig,
+    minority: Option<MinorityPolicy>,
     store: Arc<dyn Store>,
     env: Environment,
     grpc_channels: Arc<dyn PeerChannels>,
     startup_service: &StartupService,
 ) -> BoxFuture<'_, Result<MembershipHandle, MembershipError>> {
-    Box::pin(bootstrap_join_or_resume(local_node, config, store, env, grpc_channels, startup_service))
+    Box::pin(bootstrap_join_or_resume(
+        local_node,
+        config,
+        minority,
+        store,
+        env,
+        grpc_channels,
+        startup_service,
+    ))
 }
 
 async fn bootstrap_join_or_resume(
     local_node: LocalNode,
     config: MembershipConfig,
+    minority: Option<MinorityPolicy>,
     store: Arc<dyn Store>,
     env: Environment,
     grpc_channels: Arc<dyn PeerChannels>,
@@ -66,7 +78,9 @@ async fn bootstrap_join_or_resume(
     let mut contacts = SavedPeerAddresses::load(&disk).await?;
     grpc_channels.recall(&contacts.dns_cache);
     let join_candidate = identity.build_join_candidate(&local_node);
+    let record = Arc::new(RecordKeeper::load(disk.clone(), join_candidate.store_id.clone()).await?);
     let peer_clients = PeerClients {
+        record: Some(record.clone()),
         grpc_channels,
         cluster_id: local_node.cluster_id.clone(),
         key_fingerprint: local_node.key_fingerprint,
@@ -108,6 +122,10 @@ async fn bootstrap_join_or_resume(
     // Save after a restart too, because a disk from an earlier release has no key fingerprint. The configured
     // key is known to be correct, since the membership state was just read with it.
     identity.save_replica_id(&disk, local_replica_id).await?;
+    // From here on, this node bootstraps the cluster even if it crashes first.
+    if local_replica_id == BOOTSTRAP_REPLICA_ID && committed_state.borrow().nodes.is_empty() {
+        record.merge(ClusterRecord::of_new_cluster(minority)).await?;
+    }
     contacts = SavedPeerAddresses {
         cluster_exists: true,
         addresses_from_incoming_requests: BTreeSet::new(),
@@ -132,6 +150,7 @@ async fn bootstrap_join_or_resume(
         local_replica_id,
         is_restart,
         state_from_join_response,
+        record,
         join_candidate,
         state_machine,
         committed_state,
@@ -154,6 +173,7 @@ struct RaftStartupContext {
     /// The cluster state that a seed node sent when it admitted this node. It is empty if this node resumed
     /// from disk or bootstrapped the cluster.
     state_from_join_response: ClusterState,
+    record: Arc<RecordKeeper>,
     join_candidate: JoinCandidate,
     state_machine: StateMachine,
     committed_state: watch::Receiver<Arc<ClusterState>>,
@@ -170,6 +190,7 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
         local_replica_id,
         is_restart,
         state_from_join_response,
+        record,
         join_candidate,
         state_machine,
         committed_state,
@@ -217,7 +238,7 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
     };
     let (peer_verifier, last_leader_contact_at, abstain_from_elections_until) = Default::default();
     let core = Arc::new(MembershipCore {
-        required_data_format: 0.into(),
+        record,
         peer_ahead: watch::Sender::default(),
         fetched_state: fetched_state_sender,
         raft,
@@ -258,6 +279,7 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
         bootstrap_cluster(&core).await?;
     }
     handle.spawn_worker("membership meeting", core.clone().run_address_exchange());
+    handle.spawn_worker("membership upgrade", core.clone().finish_finalizing());
     // After a restart, the address or weight may have changed. A new node announces itself only if it has a
     // zone, because the leader may have dropped the zone from its join request.
     if is_restart || !join_candidate.zone.is_empty() {

@@ -150,8 +150,7 @@ pub enum RedisKeyAction {
         /// Whether to give the tombstone a version number (generation) if the deleted Redis key had none. The
         /// key can be created again only if its tombstone has one.
         ///
-        /// This is `false` while the cluster may contain nodes of the previous release, which cannot decode
-        /// that number.
+        /// This is `false` for the numbered records of data format 5, which are never reused.
         allows_recreating_key: bool,
     },
 }
@@ -179,8 +178,7 @@ pub struct NewRedisKeyProperties {
 /// generation, a version number that keeps old content from merging into the new key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RedisKeyCreationCause {
-    /// The key is created without a generation (version), so that nodes of the previous release can read its
-    /// record.
+    /// The key is created without a generation (version), as in data format 5.
     UnversionedCreation,
     /// The write creates a key that does not currently exist.
     WriteToAbsentKey,

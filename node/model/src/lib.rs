@@ -17,24 +17,29 @@
 //!
 //! Start with `session/state.rs`, and then read `step/mod.rs`.
 
+#[cfg(any(test, feature = "injected-bugs"))]
+mod bug_injection;
 pub mod command;
 mod compat;
 pub mod directory;
 pub mod feed;
-#[cfg(any(test, feature = "injected-bugs"))]
-pub mod injected_bugs;
+#[doc(hidden)]
+pub mod internal;
 pub mod placement;
 pub mod session;
 pub mod step;
 pub mod tokens;
 pub mod validate;
 
-/// Evaluates to whether the named [`injected_bugs::InjectedBug`] is active on this thread.
+#[cfg(feature = "injected-bugs")]
+pub use compat::injected_bugs;
+
+/// Evaluates to whether the named injected bug is active on this thread.
 #[cfg(feature = "injected-bugs")]
 #[macro_export]
 macro_rules! injected_bug {
     ($bug:ident) => {
-        $crate::injected_bugs::is_active($crate::injected_bugs::InjectedBug::$bug)
+        $crate::internal::injected_bugs::is_active($crate::internal::injected_bugs::InjectedBug::$bug)
     };
 }
 

@@ -24,11 +24,10 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
     connect_to_first_responding(resolve(address).await?).await
 }
 
-/// Unstable. Returns the addresses of `host:port` in the resolver's order of preference (RFC 6724).
+/// Returns the addresses of `host:port` in the resolver's order of preference (RFC 6724).
 ///
 /// # Errors
 /// Fails if the address is malformed, or the host cannot be resolved.
-#[doc(hidden)]
 pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     let malformed =
         || io::Error::new(io::ErrorKind::InvalidInput, format!("{address:?} is not a host:port address"));

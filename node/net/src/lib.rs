@@ -4,10 +4,12 @@ mod address;
 mod compat;
 mod connect;
 mod credentials;
+#[doc(hidden)]
+pub mod internal;
 mod redial;
 
 pub use address::{check_address, split_address};
-pub use connect::{connect, connect_to_first_responding, resolve};
+pub use connect::{connect, connect_to_first_responding};
 pub use credentials::hide_credentials;
 pub use redial::connect_with_retry_after_stall;
 

@@ -11,8 +11,9 @@ use sojourn_base::env::{Environment, Rng};
 use sojourn_base::security::PasswordStore;
 use sojourn_base::transport::{ClientBufferBudget, ConnectionMemoryAccount};
 use sojourn_config::RedisConfig;
-use sojourn_service::access::{Caller, Method, Role};
-use sojourn_service::readiness::Verdict;
+use sojourn_service::access::{Caller, Role};
+use sojourn_service::internal::Method;
+use sojourn_service::internal::readiness::Verdict;
 use sojourn_service::service::RequestPermit;
 use sojourn_service::service::keys::{
     CommandHandlerOutcome, KeyRequestContext, RedisKeyAccessMode, RedisKeyService, RedisKeyView,

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use sojourn_config::WriteAfterDeleteRule;
 use sojourn_model::session::RedisKeyGeneration;
 use sojourn_proto::replication::v1 as pb;
-use sojourn_replication::{ExecutedCommands, RedisCommandHandler};
+use sojourn_replication::internal::{ExecutedCommands, RedisCommandHandler};
 use sojourn_service::service::keys::{RedisFastPathContext, UnacknowledgedWrites};
 
 use super::client::{ClientContext, SharedServerState};

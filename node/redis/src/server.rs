@@ -9,7 +9,7 @@ use sojourn_base::env::Environment;
 use sojourn_base::security::PasswordStore;
 use sojourn_base::transport::ClientBufferBudget;
 use sojourn_config::RedisConfig;
-use sojourn_service::readiness::Verdict;
+use sojourn_service::internal::readiness::Verdict;
 use sojourn_service::service::keys::RedisKeyService;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
@@ -137,10 +137,6 @@ impl RedisServer {
             &closed,
             receive_pubsub_broadcasts(self.server_state.clone()),
         );
-        let keys = self.server_state.key_service.clone();
-        let format_upgrade =
-            stopping.clone().run_until_cancelled_owned(async move { keys.upgrade_data_format().await });
-        self.env.spawn.spawn("redis.format", Box::pin(async { format_upgrade.await.unwrap_or_default() }));
         self.env.spawn.spawn_worker(
             "redis.expiries",
             closed.clone(),

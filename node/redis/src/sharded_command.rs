@@ -5,9 +5,10 @@
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use sojourn_service::internal::KeySnapshot;
 use sojourn_service::service::RequestPermit;
 use sojourn_service::service::keys::{
-    CommandHandlerOutcome, KeyRequestContext, KeySnapshot, RedisKeyAccessMode, RedisKeyView,
+    CommandHandlerOutcome, KeyRequestContext, RedisKeyAccessMode, RedisKeyView,
 };
 
 use crate::client::{ClientContext, WatchedKeyVersions};

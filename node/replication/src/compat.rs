@@ -861,6 +861,14 @@ pub(crate) mod driver {
             self.write_replication_bytes()
         }
     }
+
+    impl Replication {
+        #[deprecated(note = "always true, because older nodes are rejected")]
+        #[doc(hidden)]
+        pub fn peers_support_redis_key_generations(&self) -> bool {
+            self.peers_support_data_format(6)
+        }
+    }
 }
 
 pub(crate) mod vectors {

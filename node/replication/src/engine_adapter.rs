@@ -301,8 +301,4 @@ impl MembershipReporter for MembershipHandle {
     fn layout_outdated(&self, peer: ReplicaId) {
         self.catch_up_with(peer);
     }
-
-    fn data_format_required(&self, format: u32) {
-        self.require_data_format(format);
-    }
 }

@@ -26,6 +26,8 @@ mod forward;
 mod idle_expiry;
 mod in_sync;
 mod incoming_batch;
+#[doc(hidden)]
+pub mod internal;
 mod lookup;
 mod quorum;
 mod reachability;
@@ -39,10 +41,7 @@ mod transfer;
 mod varint;
 pub mod vectors;
 
-#[doc(hidden)]
-pub use crate::driver::ack_waiters::RegionAck;
-#[doc(hidden)]
-pub use crate::driver::commands::{CommandCallback, CommandOutcome, ExecutedCommands, RedisCommandHandler};
+pub(crate) use crate::driver::ack_waiters::RegionAck;
 pub use crate::driver::key_requests::RedisKeyRequestHandler;
 pub use crate::driver::request_stream::GRPC_MESSAGE_TARGET_BYTES;
 #[doc(hidden)]

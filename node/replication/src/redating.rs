@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sojourn_model::session::redating::REDATING_LEAD_MS;
+use sojourn_model::internal::redating::REDATING_LEAD_MS;
 use sojourn_storage::engine::Engine;
 
 use crate::driver::ReplicationContext;

@@ -215,11 +215,7 @@ pub trait MembershipReporter: Send + Sync + 'static {
     /// again. The peer may have restarted with a new address or an empty disk.
     fn link_lost(&self, _peer: ReplicaId) {}
 
-    /// Unstable. Reports that `peer` serves under a layout that this node is still waiting for.
+    /// Unstable. Reports that `peer` serves under a layout that this node is still waiting for, or is unknown to it.
     #[doc(hidden)]
     fn layout_outdated(&self, _peer: ReplicaId) {}
-
-    /// Unstable. Reports that links now need the data format `format`, so that no older node joins.
-    #[doc(hidden)]
-    fn data_format_required(&self, _format: u32) {}
 }

@@ -22,5 +22,6 @@ pub mod audit;
 mod compat;
 pub mod coordinator;
 #[doc(hidden)]
-pub mod readiness;
+pub mod internal;
+mod readiness;
 pub mod service;

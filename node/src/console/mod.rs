@@ -26,7 +26,7 @@ use sojourn_base::transport::{LruConnectionSlots, PeerChannels};
 use sojourn_membership::MembershipWatch;
 use sojourn_model::session::ReplicaId;
 use sojourn_service::access::AccessControl;
-use sojourn_service::service::support::SupportService;
+use sojourn_service::internal::support::SupportService;
 use tonic::service::Routes;
 
 use self::login::LoginRegistry;

@@ -5,6 +5,8 @@ use sojourn_membership::{Membership, Node, NodeState};
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::cluster::v1::{GetStatusResponse, PeerStatus};
 
+use crate::upgrade_state::UpgradeState;
+
 /// A snapshot of the cluster for the console: the version of its partition layout, and every node's status.
 #[derive(Debug, Serialize)]
 pub(super) struct ClusterState {
@@ -24,6 +26,8 @@ pub(super) struct ClusterState {
     /// The names of the nodes that must finish copying their new partitions before the rebalancing completes.
     #[serde(rename = "unsynced")]
     nodes_still_copying_partitions: Vec<String>,
+    upgrade: UpgradeState,
+    upgrade_description: &'static str,
     pub nodes: Vec<NodeView>,
 }
 
@@ -48,6 +52,7 @@ pub(super) struct NodeStatusView {
     not_ready_reasons: Vec<String>,
     warnings: Vec<String>,
     version: String,
+    commit: String,
     uptime_ms: u64,
     /// The number of sessions that are currently valid, or `None` if the node cannot count them at the
     /// moment.
@@ -135,7 +140,10 @@ impl ClusterState {
     ) -> Self {
         let node_name = |replica: &ReplicaId| Some(membership.nodes.get(replica)?.name.clone());
         let next = membership.layout.next.as_ref();
+        let upgrade = UpgradeState::of(statuses.iter().map(|(_, status)| status.as_ref().ok()));
         Self {
+            upgrade,
+            upgrade_description: upgrade.description(),
             captured_at_ms,
             cluster_id: membership.cluster_id.clone(),
             local_node_name: node_name(&local_id).unwrap_or_default(),
@@ -208,6 +216,7 @@ impl From<GetStatusResponse> for NodeStatusView {
             not_ready_reasons: status.not_ready_reasons,
             warnings: status.warnings,
             version: status.version,
+            commit: status.commit,
             uptime_ms: status.uptime_ms.unwrap_or_default(),
             live_sessions: status.live_sessions,
             resident_bytes: status.resident_bytes,

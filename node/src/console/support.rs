@@ -6,7 +6,7 @@ use axum::http::HeaderMap;
 use serde::Deserialize;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_service::coordinator::PrincipalName;
-use sojourn_service::service::support::{LogoutProgress, SessionPage, SupportService, UserMatches};
+use sojourn_service::internal::support::{LogoutProgress, SessionPage, SupportService, UserMatches};
 use tonic::{Response, Status};
 
 use super::actions::to_console_error;

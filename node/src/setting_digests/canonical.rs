@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use sojourn_config::{ConfigExtensions, HttpConfig, RedisKeyPrefixConfig};
+use sojourn_config::RedisKeyPrefixConfig;
+use sojourn_config::internal::HttpSettings;
 use sojourn_files::{pem, text};
 use sojourn_service::access::Role;
 
@@ -61,17 +62,18 @@ fn reachable_values<T>(
     values
 }
 
-pub(super) fn gateways(http: &HttpConfig, extensions: &ConfigExtensions) -> impl Serialize {
-    let gateways = http.gateways.iter().map(|gateway| {
-        let format =
-            extensions.cookie_formats.get(&gateway.name).copied().unwrap_or(gateway.cookie_format.into());
+pub(super) fn gateways(http: &HttpSettings) -> impl Serialize {
+    let gateways = http.gateway.iter().map(|gateway| {
         let token = (!gateway.audience.is_empty()).then_some((&gateway.audience, gateway.token_lifetime_ms));
-        (&gateway.name, (&gateway.namespace, &gateway.cookie, format, token, gateway.login_level_min))
+        (
+            &gateway.name,
+            (&gateway.namespace, &gateway.cookie, gateway.cookie_format, token, gateway.login_level_min),
+        )
     });
     gateways.collect::<BTreeMap<_, _>>()
 }
 
-pub(super) fn oidc_providers(http: &HttpConfig) -> impl Serialize {
+pub(super) fn oidc_providers(http: &HttpSettings) -> impl Serialize {
     let providers = http.oidc_providers.iter().map(|provider| {
         // The node has already rejected an unusable file, so an error means that none is configured.
         let certificates =

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use sojourn_base::security::{ClusterKey, NodeTls, PasswordStore};
-use sojourn_config::{AccessExtensions, Config, ConfigExtensions, SecuritySetting as Setting};
-use sojourn_grpc::LocalSettings;
+use sojourn_config::internal::{AccessSettings, SecuritySetting as Setting, Settings};
+use sojourn_grpc::internal::LocalSettings;
 use sojourn_service::access::ApiKeyFile;
 use zeroize::Zeroizing;
 
@@ -19,7 +19,7 @@ use crate::run_error::RunError;
 /// The digests of the settings that are in effect on this node.
 pub(crate) struct SettingDigests {
     key: Zeroizing<[u8; 32]>,
-    access: AccessExtensions,
+    access: AccessSettings,
     has_http_port: bool,
     has_operations_port: bool,
     settings: LocalSettings,
@@ -27,21 +27,16 @@ pub(crate) struct SettingDigests {
 
 impl SettingDigests {
     /// Digests everything except the passwords. Call it right after the node has loaded its files.
-    pub(crate) fn new(
-        config: &Config,
-        extensions: &ConfigExtensions,
-        key: &ClusterKey,
-        tls: &NodeTls,
-    ) -> Result<Self, RunError> {
+    pub(crate) fn new(config: &Settings, key: &ClusterKey, tls: &NodeTls) -> Result<Self, RunError> {
         let mut digests = Self {
             key: Zeroizing::new(key.settings_digest_key()),
-            access: extensions.access.clone(),
+            access: config.access.clone(),
             has_http_port: !config.http.listen.is_empty(),
             has_operations_port: !config.api.health_listen.is_empty(),
             settings: LocalSettings::default(),
         };
         digests.set_node_settings(config);
-        digests.set_port_settings(config, extensions);
+        digests.set_port_settings(config);
         digests.set_trust(tls);
         if let Some((current, others)) = config.keys.id_keys()?.fingerprints().split_first() {
             digests.set(Setting::IdKey, current);
@@ -98,7 +93,7 @@ impl SettingDigests {
         self.set(Setting::RedisUsers, users);
     }
 
-    fn set_node_settings(&mut self, config: &Config) {
+    fn set_node_settings(&mut self, config: &Settings) {
         let default_issuer = format!("sojourn://{}", config.node.cluster_id);
         let issuer = &config.api.token_issuer;
         self.set(Setting::TokenIssuer, if issuer.is_empty() { &default_issuer } else { issuer });
@@ -115,13 +110,13 @@ impl SettingDigests {
         }
     }
 
-    fn set_port_settings(&mut self, config: &Config, extensions: &ConfigExtensions) {
+    fn set_port_settings(&mut self, config: &Settings) {
         if self.has_operations_port {
-            self.set(Setting::OperationsTls, extensions.api.uses_tls());
+            self.set(Setting::OperationsTls, config.api.uses_tls());
             self.set(Setting::MetricsLogin, config.api.metrics_need_login);
         }
         if self.has_http_port {
-            self.set(Setting::Gateways, canonical::gateways(&config.http, extensions));
+            self.set(Setting::Gateways, canonical::gateways(&config.http));
             self.set(Setting::OidcProviders, canonical::oidc_providers(&config.http));
         }
         if !config.redis.listen.is_empty() {

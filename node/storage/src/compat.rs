@@ -461,6 +461,18 @@ pub(crate) mod engine {
             self.next_record_keys().await
         }
     }
+
+    #[deprecated(note = "every supported release has data format 8")]
+    #[doc(hidden)]
+    pub struct FormatSwitch;
+
+    impl Engine {
+        #[deprecated(note = "every supported release has data format 8")]
+        #[doc(hidden)]
+        pub fn format_switch(&self) -> &FormatSwitch {
+            &FormatSwitch
+        }
+    }
 }
 
 pub(crate) mod store {

@@ -14,4 +14,6 @@
 mod compact_map;
 mod compat;
 pub mod engine;
+#[doc(hidden)]
+pub mod internal;
 pub mod store;

@@ -193,12 +193,13 @@ async fn last_node_in_region_serves_and_warns_about_missing_peers() {
     let created = nodes[1].create_session().await;
     assert_converged_and_stop(nodes).await;
 
-    let node = cluster.start(1, "").await;
+    let may_serve = "[replication]\nminority = 'serve'\n";
+    let node = cluster.start(1, may_serve).await;
     assert_eq!(Some(node.get_session(&created.session_id).await.unwrap()), created.session);
     let warnings = node.status().await.unwrap().warnings;
     assert!(matches!(&warnings[..], [alone] if alone.contains("eu-1, eu-3")), "{warnings:?}");
 
-    let other = cluster.start(2, "").await;
+    let other = cluster.start(2, may_serve).await;
     wait_until("the missing-peer warning clears", || async {
         node.status().await.unwrap().warnings.is_empty()
     })

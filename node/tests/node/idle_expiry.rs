@@ -15,7 +15,6 @@ use crate::support::nodes::{
 const FAST_SWEEP_CONFIG: &str = "[engine]\nsweep_interval_ms = 200\nremoval_margin_ms = 100\n";
 const ONE_NODE_PER_REGION: &[(&str, &str)] = &[("eu", "eu-1"), ("us", "us-1"), ("ap", "ap-1")];
 const ATTRIBUTE_BYTES: usize = 10_000;
-const GLOBAL_PARTITION: u32 = 256;
 const SESSION_COUNT: usize = 20;
 
 async fn create_large_session(node: &TestNode, idle_timeout_ms: u64) -> String {
@@ -105,49 +104,12 @@ async fn record_count(node: &TestNode) -> u64 {
     node.status().await.unwrap().digests.iter().map(|digest| digest.records).sum()
 }
 
-/// The flags of data formats 8 and 12.
-const FLAG_COUNT: u64 = 2;
-
-/// Makes the cluster write its permanent format flags now. Returns each node's memory usage with only those records.
-async fn write_format_flags(nodes: &[TestNode]) -> Vec<u64> {
-    // A login and a logout cause the writes. Without a user, they leave no other record behind.
-    let changes = Some(pb::Changes { set_auth: Some(pb::AuthBlock::default()), ..Default::default() });
-    let options = Some(pb::WriteOptions { consistency: pb::Consistency::All.into(), ..Default::default() });
-    let request = pb::CreateRequest {
-        namespace: "shop".into(),
-        absolute_timeout_ms: 3_000,
-        changes,
-        options,
-        ..Default::default()
-    };
-    let session_id = nodes[0].session_client().create(request).await.unwrap().into_inner().session_id;
-    let revoke = pb::RevokeRequest {
-        namespace: "shop".into(),
-        session_id,
-        reason: "logout".into(),
-        ..Default::default()
-    };
-    nodes[0].session_client().revoke(revoke).await.unwrap();
-    let mut usage = Vec::new();
-    for node in nodes {
-        wait_until("only the flags are stored", || async {
-            let digests = node.status().await.unwrap().digests;
-            digests
-                .iter()
-                .all(|digest| digest.records == FLAG_COUNT * u64::from(digest.partition == GLOBAL_PARTITION))
-        })
-        .await;
-        usage.push(resident_bytes(node).await);
-    }
-    usage
-}
-
 /// Guards against a known problem of other stores, whose tombstones accumulate until the process crashes.
 #[tokio::test(flavor = "multi_thread")]
 async fn tombstones_are_deleted_in_every_region_once_no_longer_needed() {
     let cluster = TestCluster::new(ONE_NODE_PER_REGION);
     let nodes = start_nodes(&cluster, 3, FAST_SWEEP_CONFIG).await;
-    let initial_bytes = write_format_flags(&nodes).await;
+    let initial_bytes = futures::future::join_all(nodes.iter().map(resident_bytes)).await;
     for _ in 0..3 {
         let mut revoked = Vec::new();
         for number in 0..SESSION_COUNT {
@@ -171,9 +133,9 @@ async fn tombstones_are_deleted_in_every_region_once_no_longer_needed() {
             revoker.session_client().revoke(revoke).await.unwrap();
             revoked.push(session_id);
         }
-        assert!(record_count(&nodes[1]).await > FLAG_COUNT, "a tombstone must be retained");
+        assert!(record_count(&nodes[1]).await > 0, "a tombstone must be retained");
         for (node, initial_bytes) in nodes.iter().zip(&initial_bytes) {
-            wait_until("no tombstone is left", || async { record_count(node).await == FLAG_COUNT }).await;
+            wait_until("no tombstone is left", || async { record_count(node).await == 0 }).await;
             wait_until("the tombstones' memory is reclaimed", || async {
                 resident_bytes(node).await <= *initial_bytes
             })

@@ -382,9 +382,6 @@ async fn concurrent_writes_in_two_regions_merge_and_logout_wins() {
     let start = async |index: usize| {
         cluster.start(index, &(redis_listen_config(&addresses[index]) + JSON_PREFIX_CONFIG)).await
     };
-    for node in &nodes {
-        wait_until("the format marker is stored", async || node.status().await.unwrap().sessions == 1).await;
-    }
     let [eu, us] = <[TestNode; 2]>::try_from(nodes).unwrap_or_else(|_| panic!("expected two nodes"));
     eu.stop().await;
     let set = format!("SET {KEY} '{{}}' EX 600");

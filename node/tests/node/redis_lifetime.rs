@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use sojourn_node::env::{Clock, Environment, SystemClock};
-use sojourn_node::service::keys::shards::ROOT_LINK_SET;
+use sojourn_node::internal::service::shards::ROOT_LINK_SET;
 use sojourn_node::session::{DecodeLimits, Session};
 use sojourn_proto::directory::v1 as directory;
 use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
@@ -21,8 +21,6 @@ use crate::support::nodes::{TestCluster, TestNode, assert_rejected, free_address
 
 const DAY_MS: u64 = 86_400_000;
 const KEY: &str = "sess:8Zq0V1n0Jm2lq7a9dXk3Tb5cWn7eYp2g";
-/// The number of records that always remain: the markers for the switches to data formats 6, 8 and 12.
-const MARKER_RECORD_COUNT: u64 = 3;
 /// Flask's default session lifetime of 31 days, in seconds.
 const TTL_S: u64 = 2_678_400;
 
@@ -59,11 +57,7 @@ async fn start_node_with_clock() -> (TestCluster, TestNode, RedisClient, Arc<Adv
     // then look like a stalled disk.
     let engine = "[engine]\nsweep_interval_ms = 500\ndisk_timeout_ms = 3600000\n";
     let node = cluster.start_with_env(env, 0, &format!("{engine}{}", redis_listen_config(&address))).await;
-    let mut redis = RedisClient::connect(&address).await;
-    // A login and a logout make the node write the markers for data formats 8 and 12 immediately. Their own records then expire.
-    assert_eq!(redis.run_inline(r#"SET sess:first '{"user":"eve"}' EX 60"#).await, "OK");
-    assert_eq!(redis.run_inline("DEL sess:first").await, "1");
-    test_clock.advance_days(250);
+    let redis = RedisClient::connect(&address).await;
     (cluster, node, redis, test_clock)
 }
 
@@ -92,10 +86,7 @@ async fn active_session_stays_valid_and_listed_until_its_final_logout() {
         redis.assert_replies(&[(&touch, "0"), (&format!("GET {KEY}"), "nil")]).await;
         clock.advance_days(30);
     }
-    wait_until("all session records are removed", async || {
-        node.status().await.unwrap().sessions == MARKER_RECORD_COUNT
-    })
-    .await;
+    wait_until("all session records are removed", async || node.status().await.unwrap().sessions == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -110,10 +101,7 @@ async fn tombstones_are_kept_for_90_days() {
     clock.advance_days(80);
     assert_eq!(redis.run_inline("DEL sess:deleted0000000000000000000000000").await, "1");
     clock.advance_days(89);
-    wait_until("the idle record is removed", async || {
-        node.status().await.unwrap().sessions == MARKER_RECORD_COUNT + 1
-    })
-    .await;
+    wait_until("the idle record is removed", async || node.status().await.unwrap().sessions == 1).await;
     redis
         .assert_replies(&[
             ("SET sess:deleted0000000000000000000000000 late", "OK"),
@@ -121,10 +109,7 @@ async fn tombstones_are_kept_for_90_days() {
         ])
         .await;
     clock.advance_days(2);
-    wait_until("both records are removed", async || {
-        node.status().await.unwrap().sessions == MARKER_RECORD_COUNT
-    })
-    .await;
+    wait_until("both records are removed", async || node.status().await.unwrap().sessions == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -158,10 +143,7 @@ async fn key_without_ttl_stays_logged_out_after_the_logout_record_expires() {
     };
     assert!(has_tombstone().await);
     clock.advance_days(400);
-    wait_until("only the plain key is left", async || {
-        node.status().await.unwrap().sessions == MARKER_RECORD_COUNT + 1
-    })
-    .await;
+    wait_until("only the plain key is left", async || node.status().await.unwrap().sessions == 1).await;
     redis.assert_replies(&[(&format!("GET {KEY}"), "nil"), ("GET plain", "v"), ("TTL plain", "-1")]).await;
 }
 
@@ -189,7 +171,7 @@ async fn daily_pass_frees_a_flushed_key_without_ttl() {
     // The record is kept for 90 days after the pass has expired it, whenever that was.
     wait_until("only the record of the flush is left", async || {
         clock.advance_days(1);
-        node.status().await.unwrap().sessions == MARKER_RECORD_COUNT + 1
+        node.status().await.unwrap().sessions == 1
     })
     .await;
 }

@@ -61,8 +61,7 @@ async fn counts_live_sessions_in_total_and_per_namespace() {
     assert_eq!((live, page_count), (expected, 2));
 
     let status = node.status().await.unwrap();
-    // The first logout has also written the flag of data format 12.
-    assert_eq!(status.sessions, SESSION_COUNT + 1, "ended sessions must still count as records");
+    assert_eq!(status.sessions, SESSION_COUNT, "ended sessions must still count as records");
     // The count is estimated from a sample of most records. The 2% tolerance is eight times the expected
     // deviation.
     let live = status.live_sessions.unwrap();

@@ -37,8 +37,8 @@ impl CliError {
     }
 }
 
-impl From<sojourn_sim::UnknownNameError> for CliError {
-    fn from(unknown: sojourn_sim::UnknownNameError) -> Self {
+impl From<sojourn_sim::internal::UnknownNameError> for CliError {
+    fn from(unknown: sojourn_sim::internal::UnknownNameError) -> Self {
         Self::Usage(unknown.to_string())
     }
 }

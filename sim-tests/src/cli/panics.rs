@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::panic::{self, PanicHookInfo};
 
-use sojourn_sim::{SIMULATION_THREAD_NAME, current_run_description, panic_message};
+use sojourn_sim::internal::{SIMULATION_THREAD_NAME, current_run_description, panic_message};
 
 use super::output::print_diagnostic;
 

@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
-use sojourn_sim::plan::{
+use sojourn_sim::internal::plan::{
     PLAN_VERSION, PLAN_VERSION_WITHOUT_ADMISSION, Plan, SimulationDetailLevel, generate_simulation_plan,
 };
-use sojourn_sim::{plan_validation, scenarios};
+use sojourn_sim::internal::{plan_validation, scenarios};
 
 use super::args::{self, PlanArgs};
 use super::error::CliError;
@@ -111,7 +111,7 @@ pub(crate) fn replay_command_for_seed(
 
 #[cfg(test)]
 mod tests {
-    use sojourn_sim::plan::has_admission_workload;
+    use sojourn_sim::internal::plan::has_admission_workload;
 
     use super::*;
 

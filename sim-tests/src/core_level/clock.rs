@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use sojourn_node::env::Clock;
 
 use super::time::SimTime;
-use crate::record::START_UNIX_MS;
+use crate::internal::record::START_UNIX_MS;
 
 /// A node's wall and monotonic clocks. Faults change the wall clock, and the changes persist across restarts.
 pub(super) struct NodeClock {

@@ -4,8 +4,8 @@
 use sojourn_node::session::Partition;
 
 use super::SimulatedWorld;
-use crate::plan::{NodeId, SessionId};
-use crate::record::{RegionReplicationProgress, RunEvent};
+use crate::internal::plan::{NodeId, SessionId};
+use crate::internal::record::{RegionReplicationProgress, RunEvent};
 
 impl SimulatedWorld {
     /// Records the replication progress that `node` reports for the partition of `session`, so that the

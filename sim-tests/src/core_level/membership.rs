@@ -16,8 +16,8 @@ use tokio::sync::oneshot;
 
 use super::node::{CLUSTER_ID, parse_node_address};
 use super::{SimulatedWorld, layout};
-use crate::plan::{NodeId, SimClusterConfig};
-use crate::record::NodeState;
+use crate::internal::plan::{NodeId, SimClusterConfig};
+use crate::internal::record::NodeState;
 
 const RAFT_ROUND_INTERVAL_US: u64 = 250_000;
 const RAFT_VOTERS_MAX: u32 = 5;

@@ -50,9 +50,9 @@ use self::observe::NodeStateObserver;
 use self::operations::ClientSessionTracker;
 pub(crate) use self::simulation::run;
 use self::time::SimTime;
-use crate::plan::{NodeId, Plan};
-use crate::record::RunEvent;
-use crate::recorder::Recorder;
+use crate::internal::plan::{NodeId, Plan};
+use crate::internal::record::RunEvent;
+use crate::internal::recorder::Recorder;
 
 /// A handle to the `SimulatedWorld` that the simulation's tasks share.
 type SharedWorld = Arc<Mutex<SimulatedWorld>>;

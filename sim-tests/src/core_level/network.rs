@@ -6,7 +6,7 @@ use sojourn_node::env::{Rng, StdRng};
 use tokio::sync::Notify;
 
 use super::SimulatedWorld;
-use crate::plan::{LatencyRange, NetworkPartitionMode, NodeId, Plan};
+use crate::internal::plan::{LatencyRange, NetworkPartitionMode, NodeId, Plan};
 
 /// Whether messages from one node currently reach another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -19,8 +19,8 @@ use super::clock::NodeClock;
 use super::environment::build_environment;
 use super::tasks::{DiskLatencyModel, TaskGroup};
 use super::{SimulatedWorld, derive_seed};
-use crate::plan::NodeId;
-use crate::record::{DiskLoss, NodeState, RunEvent};
+use crate::internal::plan::NodeId;
+use crate::internal::record::{DiskLoss, NodeState, RunEvent};
 
 pub(super) const CLUSTER_ID: &str = "sim";
 

@@ -15,8 +15,8 @@ use super::faults::FORGED_ENTRY_MARKER_ATTRIBUTE;
 use super::node::SimMachine;
 use super::operations::{ClientSessionTracker, to_observed_state};
 use super::{SimulatedWorld, layout};
-use crate::plan::{NodeId, SessionId};
-use crate::record::{LOST_RECORD_SENTINEL_HASH, NodeSample, ObservedSessionState, RunEvent};
+use crate::internal::plan::{NodeId, SessionId};
+use crate::internal::record::{LOST_RECORD_SENTINEL_HASH, NodeSample, ObservedSessionState, RunEvent};
 
 const OBSERVATION_INTERVAL_US: u64 = 500_000;
 

@@ -17,8 +17,8 @@ use super::operations::{
     send_request, spawn_clients,
 };
 use super::{SharedWorld, SimulatedWorld, layout};
-use crate::plan::{NodeId, SessionId};
-use crate::record::{RecordedSimulationPhase, RunEvent, SessionIdVersion};
+use crate::internal::plan::{NodeId, SessionId};
+use crate::internal::record::{RecordedSimulationPhase, RunEvent, SessionIdVersion};
 use crate::run_error::SimulationAborted;
 
 /// How long the cluster may take to start.
@@ -240,7 +240,7 @@ impl SimulatedWorld {
             }
             self.resume_node(node);
             let may_start = self.machine_mut(node).is_some_and(|machine| {
-                use crate::record::NodeState::{Down, Exited};
+                use crate::internal::record::NodeState::{Down, Exited};
                 matches!(machine.state, Down | Exited) && !machine.should_cluster_reject_node
             });
             if may_start {

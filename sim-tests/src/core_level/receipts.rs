@@ -8,8 +8,8 @@ use sojourn_node::session::{Partition, VersionVector};
 use super::SimulatedWorld;
 use super::node::RunningNode;
 use super::operations::{ClientSessionTracker, to_observed_state};
-use crate::plan::{NodeId, SessionId};
-use crate::record::{ObservedSessionState, RunEvent};
+use crate::internal::plan::{NodeId, SessionId};
+use crate::internal::record::{ObservedSessionState, RunEvent};
 
 /// How often the simulator asks a node which regions have applied a revocation, until all regions have.
 const REVOCATION_POLL_INTERVAL_US: u64 = 50_000;

@@ -12,8 +12,8 @@ use sojourn_node::session::{DecodeLimits, ReplicaId, Session, SessionState};
 use super::SimulatedWorld;
 use super::links::Frame;
 use super::node::OpenLink;
-use crate::plan::NodeId;
-use crate::record::RunEvent;
+use crate::internal::plan::NodeId;
+use crate::internal::record::RunEvent;
 
 impl SimulatedWorld {
     /// Passes an event to a node's replication state machine, and executes the effects that it returns.

@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 use super::SimulatedWorld;
 use super::network::Reachability;
 use super::node::{NodeContext, parse_node_address};
-use crate::plan::NodeId;
+use crate::internal::plan::NodeId;
 
 /// How long a node waits before it retries fetching its incomplete records from peers. A record is incomplete
 /// if the node has only some of its writes. The wait restarts whenever another incomplete record appears.

@@ -3,9 +3,9 @@
 use tokio::runtime::{Builder, RngSeed};
 
 use super::SimulatedWorld;
-use crate::plan::Plan;
-use crate::record::RunOutcome;
-use crate::recorder::Recorder;
+use crate::internal::plan::Plan;
+use crate::internal::record::RunOutcome;
+use crate::internal::recorder::Recorder;
 use crate::run_error::SimulationAborted;
 
 /// Runs the simulation that `plan` describes, using only the nodes' core logic, without gRPC or Raft.

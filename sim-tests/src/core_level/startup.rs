@@ -22,8 +22,8 @@ use tokio::sync::watch;
 
 use super::node::{CLUSTER_ID, NodeContext, RunningNode, SimMachine};
 use super::{SimulatedWorld, layout};
-use crate::plan::{NodeId, Plan, SessionId, SimClusterConfig};
-use crate::record::NodeState;
+use crate::internal::plan::{NodeId, Plan, SessionId, SimClusterConfig};
+use crate::internal::record::NodeState;
 
 /// The encryption key of all simulated disks.
 const DISK_KEY: [u8; 32] = [7; 32];

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use sojourn_node::env::{Rng, SeedableRng, Spawn, StdRng};
 use tokio::task::AbortHandle;
 
-use crate::plan::LatencyRange;
+use crate::internal::plan::LatencyRange;
 
 /// The number of task handles at which a `TaskGroup` starts to discard the handles of finished tasks.
 const TASK_HANDLE_COUNT_BEFORE_CLEANUP: usize = 64;

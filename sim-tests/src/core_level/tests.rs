@@ -1,12 +1,12 @@
 //! End-to-end tests of core-level runs.
 
 use super::*;
-use crate::plan::{
+use crate::internal::plan::{
     Action, CausalTokenChoice, Consistency, Durability, Fault, LatencyRange, MinorityPolicy,
     NetworkPartitionMode, NodeId, PLAN_VERSION, PlannedFault, PlannedOperation, SessionId, SessionIdChoice,
     SimClusterConfig, SimRegionConfig, SimulationDetailLevel,
 };
-use crate::record::RunOutcome;
+use crate::internal::record::RunOutcome;
 
 fn three_region_shape() -> SimClusterConfig {
     let region = |name: &str| SimRegionConfig { name: name.into(), initial_node_count: 3 };

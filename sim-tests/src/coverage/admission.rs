@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::internal::plan::admission::{AdmissionAction, LoginSource, Logout, RaceSession};
+use crate::internal::record::{RunEvent, RunOutcome};
 use crate::oracle::admission::{AdmissionHistory, AdmissionRequest};
-use crate::plan::admission::{AdmissionAction, LoginSource, Logout, RaceSession};
-use crate::record::{RunEvent, RunOutcome};
 
 const ADOPTION: &str = "adoption";
 const RESTORE: &str = "restore";

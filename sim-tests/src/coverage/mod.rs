@@ -6,9 +6,9 @@ mod admission;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::admission::AdmissionCoverage;
-use crate::plan::{FaultClass, SimulationDetailLevel};
-pub use crate::plan::{is_fault_supported, supported_fault_classes};
-use crate::record::RunOutcome;
+use crate::internal::plan::{FaultClass, SimulationDetailLevel};
+pub use crate::internal::plan::{is_fault_supported, supported_fault_classes};
+use crate::internal::record::RunOutcome;
 
 /// How many runs exercised one kind of fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -96,7 +96,7 @@ impl FaultCoverage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::RequestCounts;
+    use crate::internal::record::RequestCounts;
 
     fn outcome_with_faults(faults: &[(FaultClass, bool)]) -> RunOutcome {
         RunOutcome {

@@ -3,7 +3,7 @@
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
-use crate::plan::LatencyRange;
+use crate::internal::plan::LatencyRange;
 
 const DURATION_FORMAT_HINT: &str = "expected a number and a unit (us, ms, s, m, h or d), such as \"40ms\"";
 

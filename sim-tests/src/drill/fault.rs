@@ -5,8 +5,8 @@ use toml::Spanned;
 use super::error::DrillError;
 use super::fields::{FaultFieldReader, RawFaultTable};
 use super::file::ChaosDrillFile;
-use crate::plan::{Fault, PlannedFault, supported_fault_classes};
-use crate::prose::{ClusterNames, format_duration_ms};
+use crate::internal::plan::{Fault, PlannedFault, supported_fault_classes};
+use crate::internal::prose::{ClusterNames, format_duration_ms};
 
 /// How long a fault lasts, in milliseconds, if its `[[fault]]` table does not set the `for` key.
 const FAULT_DURATION_MS_DEFAULT: u64 = 10_000;

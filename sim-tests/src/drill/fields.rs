@@ -7,9 +7,9 @@ use toml::{Spanned, Value};
 
 use super::durations::parse_duration_ms;
 use super::error::DrillError;
+use crate::internal::plan::{FaultParameterSource, NetworkPartitionMode, NodeId};
+use crate::internal::prose::ClusterNames;
 use crate::name_lookup::find_by_name;
-use crate::plan::{FaultParameterSource, NetworkPartitionMode, NodeId};
-use crate::prose::ClusterNames;
 
 /// The raw keys and values of a `[[fault]]` table, with their positions in the file.
 pub(super) type RawFaultTable = BTreeMap<String, Spanned<Value>>;

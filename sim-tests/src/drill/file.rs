@@ -6,7 +6,7 @@ use toml::Spanned;
 use super::durations::{DurationMs, LatencySpec};
 use super::error::DrillError;
 use super::fields::RawFaultTable;
-use crate::plan::{
+use crate::internal::plan::{
     Consistency, Durability, LatencyRange, MinorityPolicy, SimClusterConfig, SimRegionConfig,
     SimulationDetailLevel,
 };

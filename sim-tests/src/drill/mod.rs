@@ -14,8 +14,8 @@ pub(crate) use probes::is_logout_probe_client;
 pub use verdict::{DrillResults, RequestStats};
 
 use self::file::ChaosDrillFile;
-use crate::plan::{PLAN_VERSION, Plan, PlannedFault, SimulationDetailLevel};
-use crate::plan_validation;
+use crate::internal::plan::{PLAN_VERSION, Plan, PlannedFault, SimulationDetailLevel};
+use crate::internal::plan_validation;
 
 /// A simulated outage that a user described in a TOML file, parsed and validated. It generates one simulation
 /// plan per seed.

@@ -4,7 +4,7 @@
 //! The regular workload rarely uses a session after its logout, so it cannot provide this measurement.
 
 use super::file::ChaosDrillFile;
-use crate::plan::{
+use crate::internal::plan::{
     Action, CausalTokenChoice, PlannedFault, PlannedOperation, SessionId, SessionIdChoice, SimClusterConfig,
 };
 

@@ -2,9 +2,9 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::SimulationAborted;
-use crate::plan::{Fault, FaultClass, is_fault_supported};
-use crate::prose::ClusterNames;
-use crate::record::{
+use crate::internal::plan::{Fault, FaultClass, is_fault_supported};
+use crate::internal::prose::ClusterNames;
+use crate::internal::record::{
     RecordedSimulationPhase, RequestCounts, RequestResult, RunEvent, RunOutcome, SessionIdVersion, Violation,
 };
 
@@ -150,7 +150,7 @@ fn outcome_with(violation: Option<Violation>, timeline: Vec<(u64, RunEvent)>) ->
 #[test]
 fn verdict_counts_requests_by_region_and_fault_state() {
     let plan = ChaosDrill::parse(EXAMPLE_DRILL).unwrap().plan_for_seed(1);
-    let node = crate::plan::NodeId(0);
+    let node = crate::internal::plan::NodeId(0);
     let class = FaultClass::RegionCut;
     let operation_index = plan.operations.iter().position(|it| it.client_index == 0).unwrap();
     let region = ClusterNames::new(&plan.shape).region_name(0_usize);
@@ -262,7 +262,7 @@ fn the_exposure_window_is_as_long_as_the_partition() {
             .unwrap()
             .plan_for_seed(1);
         let mut verdict = DrillResults::default();
-        verdict.record_run(&plan, &crate::run(&plan, true).unwrap());
+        verdict.record_run(&plan, &crate::internal::run(&plan, true).unwrap());
         assert_eq!(verdict.first_failed_seed(), None);
         let lines = verdict.summary_lines(&plan);
         lines.into_iter().filter(|line| line.starts_with("  logouts ")).collect::<Vec<_>>()

@@ -3,7 +3,7 @@
 use sojourn_node::env::{Rng, SeedableRng, StdRng};
 
 use super::file::{ChaosDrillFile, WorkloadConfig};
-use crate::plan::{
+use crate::internal::plan::{
     Action, CausalTokenChoice, PlannedOperation, SessionId, SessionIdChoice, SimClusterConfig,
 };
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use sojourn_node::env::Clock;
 
-use crate::record::START_UNIX_MS;
-use crate::recorder::SharedRecorder;
+use crate::internal::record::START_UNIX_MS;
+use crate::internal::recorder::SharedRecorder;
 
 /// A host's clocks. The wall clock can be skewed, but the monotonic clock is always correct.
 pub(crate) struct HostClock {

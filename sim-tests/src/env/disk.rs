@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use sojourn_node::env::{Rng, SeedableRng, StdRng};
 use sojourn_node::store::{Batch, KeyValuePair, Store, StoreError, Tree};
 
-use crate::plan::LatencyRange;
+use crate::internal::plan::LatencyRange;
 
 /// The latency model of a simulated disk.
 pub(crate) struct DiskLatencyModel {

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use sojourn_node::env::{Rng, SeedableRng, StdRng};
 use tokio::sync::watch;
 
-use crate::recorder::SharedRecorder;
+use crate::internal::recorder::SharedRecorder;
 
 /// Identifies a host by the order in which it was added to the simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -9,9 +9,9 @@ use sojourn_node::membership::MembershipChange;
 use sojourn_proto::export::v1::ExportChunk;
 use tokio::sync::watch;
 
+use crate::internal::plan::{NodeId, SessionId};
+use crate::internal::record::SessionIdVersion;
 use crate::known_ids::KnownSessionIds;
-use crate::plan::{NodeId, SessionId};
-use crate::record::SessionIdVersion;
 
 /// What Redis clients must do to prepare a long absence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -8,8 +8,8 @@ use sojourn_node::security::{PeerIdentity, TlsFiles};
 
 use super::clients::unauthorized;
 
+use crate::internal::plan::Plan;
 use crate::interpose::with_seeded_randomness;
-use crate::plan::Plan;
 
 /// The ID of the simulated cluster.
 pub(super) const CLUSTER_ID: &str = "sim";

@@ -1,9 +1,9 @@
 //! Builds a simulated node's configuration from the plan.
 
-use sojourn_node::config::Config;
+use sojourn_node::config::internal::Settings;
 
 use super::certificates::{CLUSTER_ID, ClusterCa};
-use crate::plan::{Plan, has_admission_workload, has_redis_workload};
+use crate::internal::plan::{Plan, has_admission_workload, has_redis_workload};
 use crate::run_error::SimulationAborted;
 
 /// The initial gRPC port of every node. A `NodesMoved` fault assigns other ports.
@@ -25,7 +25,7 @@ pub(super) fn node_config(
     (name, region): (&str, &str),
     bootstrap_node: &str,
     seeds: &[String],
-) -> Result<Config, SimulationAborted> {
+) -> Result<Settings, SimulationAborted> {
     let shape = &plan.shape;
     let to_run_error =
         |error: &dyn std::fmt::Display| SimulationAborted(format!("cannot configure {name}: {error}"));
@@ -61,12 +61,12 @@ pub(super) fn node_config(
         ca = tls.ca_file,
         cluster_key = cluster_ca.cluster_key_file(),
     );
-    let mut config = Config::parse(&text).map_err(|error| to_run_error(&error))?;
+    let mut config = Settings::parse(&text).map_err(|error| to_run_error(&error))?;
     config.engine.sync_interval_ms = shape.sync_interval_ms;
     config.engine.checkpoint_interval_ms = shape.checkpoint_interval_ms;
     config.engine.sweep_interval_ms = shape.sweep_interval_ms;
     config.engine.removal_margin_ms = shape.expired_session_retention_ms;
-    config.engine.log_disk_bytes_max = shape.log_disk_bytes_max;
+    config.engine.log_disk_bytes_max = Some(shape.log_disk_bytes_max);
     config.engine.block_bytes_max = shape.log_block_bytes_max;
     config.engine.cache_bytes_max = shape.cache_bytes_max;
     config.engine.clock_offset_max_ms = shape.clock_offset_ms_max;

@@ -5,7 +5,7 @@ use sojourn_node::engine;
 use sojourn_proto::session::v1 as pb;
 use tonic::{Code, Status};
 
-use crate::record::{ObservedSessionContent, ObservedSessionState, SessionIdVersion};
+use crate::internal::record::{ObservedSessionContent, ObservedSessionState, SessionIdVersion};
 use crate::session_content::{COUNTER_NAME, SET_NAME, is_filler, to_observed_login};
 
 /// The namespace of all sessions in the simulated workload.

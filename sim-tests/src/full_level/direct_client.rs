@@ -26,8 +26,8 @@ use super::config::node_address;
 use super::content::NAMESPACE;
 use super::node::SimNode;
 use crate::env::{DiskLatencyModel, HostFreezer, SimNetwork, SimTaskSpawner};
-use crate::plan::LatencyRange;
-use crate::record::RunEvent;
+use crate::internal::plan::LatencyRange;
+use crate::internal::record::RunEvent;
 
 /// The timeout of each RPC.
 const RPC_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -123,7 +123,11 @@ impl SingleNodeClient {
     ) -> Result<ChangeOutcome, Status> {
         let malformed = |error: serde_json::Error| Status::internal(error.to_string());
         let change = serde_json::to_vec(change).map_err(malformed)?.into();
-        let request = ProposeRequest { cluster_id: CLUSTER_ID.to_owned(), change };
+        let request = ProposeRequest {
+            data_format: sojourn_node::store::keys::DISK_FORMAT_VERSION,
+            cluster_id: CLUSTER_ID.to_owned(),
+            change,
+        };
         let response = with_timeout(MembershipServiceClient::new(self.channel()).propose(request)).await?;
         serde_json::from_slice(&response.outcome).map_err(malformed)
     }

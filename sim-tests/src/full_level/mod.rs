@@ -19,10 +19,10 @@ mod world;
 
 use std::sync::{Arc, Once};
 
+use crate::internal::plan::{Plan, SimulationDetailLevel, generate_simulation_plan};
+use crate::internal::record::RunOutcome;
+use crate::internal::recorder::{Recorder, SharedRecorder};
 use crate::interpose;
-use crate::plan::{Plan, SimulationDetailLevel, generate_simulation_plan};
-use crate::record::RunOutcome;
-use crate::recorder::{Recorder, SharedRecorder};
 use crate::run_error::SimulationAborted;
 
 /// Long enough for the nodes to handle their first RPCs.

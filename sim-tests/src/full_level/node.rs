@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use sojourn_node::config::{self, Config, ExtendedConfig};
+use sojourn_node::config::internal::Settings;
 use sojourn_node::env::{Environment, SharedRng};
-use sojourn_node::run::{ProcessContext, RunError, run_extended};
+use sojourn_node::internal::run_node;
+use sojourn_node::run::{ProcessContext, RunError};
 use sojourn_node::security::ClusterKey;
 use sojourn_node::store::{EncryptedStore, SimDisk};
 use tokio::sync::watch;
@@ -16,9 +17,9 @@ use crate::env::{
     DiskLatencyModel, ErrorCountingStore, FreezableFuture, HostClock, HostFreezer, HostId, NetworkFaultLayer,
     SimNetwork, SimTaskSpawner,
 };
-use crate::plan::{MinorityPolicy, NodeId};
-use crate::record::{NodeState, RunEvent};
-use crate::recorder::SharedRecorder;
+use crate::internal::plan::{MinorityPolicy, NodeId};
+use crate::internal::record::{NodeState, RunEvent};
+use crate::internal::recorder::SharedRecorder;
 
 /// The state of a node's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,7 +47,7 @@ pub(super) struct SimNode {
     pub(super) freezer: Arc<HostFreezer>,
     /// The number of disk operations that have failed.
     pub(super) disk_error_count: Arc<AtomicU64>,
-    pub(super) config: Config,
+    pub(super) config: Settings,
     pub(super) minority: MinorityPolicy,
     pub(super) log_age_ms_max: Option<u64>,
     pub(super) rng_seed: u64,
@@ -122,25 +123,25 @@ impl SimNode {
             // The wait cannot fail, because the node owns the sender.
             let _ = stopped.wait_for(|stopped| *stopped >= start_number).await;
         };
-        run_extended(&ProcessContext::default(), self.current_config(), env, store, shutdown).await
+        run_node(&ProcessContext::default(), self.current_config(), env, store, shutdown).await
     }
 
     /// Returns the node's configuration, updated for any address changes of this node and its seed nodes. A
     /// real operator would make the same edits.
-    fn current_config(&self) -> ExtendedConfig {
+    fn current_config(&self) -> Settings {
         let mut config = self.config.clone();
         let node = &mut config.node;
         let advertise = self.fault_layer.current_address(node.advertised_address());
         node.listen = advertise.replace(&self.name, "0.0.0.0");
         node.advertise = Some(advertise);
         node.seeds = node.seeds.iter().map(|seed| self.fault_layer.current_address(seed)).collect();
-        let mut config = ExtendedConfig::from(config);
         if let Some(age_ms_max) = self.log_age_ms_max {
-            config.extensions.engine.log_age_ms_max = age_ms_max;
+            config.engine.log_age_ms_max = age_ms_max;
         }
-        config.extensions.replication.minority = match self.minority {
-            MinorityPolicy::Serve => config::MinorityPolicy::Serve,
-            MinorityPolicy::Stop => config::MinorityPolicy::Stop,
+        config.replication.minority = match self.minority {
+            MinorityPolicy::Serve => Some(sojourn_node::membership::internal::MinorityPolicy::Serve),
+            // A new cluster must record this by itself, and pass it to every node that joins.
+            MinorityPolicy::Stop => None,
         };
         config
     }

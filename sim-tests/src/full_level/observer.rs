@@ -16,8 +16,8 @@ use super::blackboard::{NodeStatusReport, SharedRunState, SimulationPhase, Track
 use super::content::{NAMESPACE, to_observed_state};
 use super::direct_client::SingleNodeClient;
 use super::node::SimNode;
-use crate::plan::SessionId;
-use crate::record::{NodeSample, NodeState, ObservedSessionState, RunEvent, SessionIdVersion};
+use crate::internal::plan::SessionId;
+use crate::internal::record::{NodeSample, NodeState, ObservedSessionState, RunEvent, SessionIdVersion};
 
 /// The name of the simulated host that monitors all nodes.
 pub(super) const OBSERVER_HOST: &str = "observer";

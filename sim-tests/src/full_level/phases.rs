@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::blackboard::{NodeStatusReport, SimulationPhase};
 use super::faults::{FaultScheduler, backdate_clocks, pass_absence};
 use super::world::SimulatedWorld;
-use crate::plan::{has_admission_workload, has_redis_workload};
-use crate::record::{NodeState, RecordedSimulationPhase, RunEvent};
+use crate::internal::plan::{has_admission_workload, has_redis_workload};
+use crate::internal::record::{NodeState, RecordedSimulationPhase, RunEvent};
 use crate::run_error::SimulationAborted;
 
 /// How long the initial nodes may take to join, and the clients to connect.
@@ -141,6 +141,10 @@ fn verify_recovery(world: &mut SimulatedWorld) -> Result<(), SimulationAborted> 
         {
             break;
         }
+    }
+    // Background work may have written meanwhile. The final samples must not be from both sides of such a write.
+    if !step_until(world, converge_ms_max, |world| have_replicas_converged(world, compared_us, false))? {
+        return record_violation(world, "I17", "replicas are not equal in time after the feeds were read");
     }
     let difference = world.shared_state.progress.lock().state_table_difference.take();
     match difference.filter(|_| !world.recorder.has_violation()) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sojourn_client::TlsConfig;
-use sojourn_node::config::Config;
+use sojourn_node::config::internal::Settings;
 use sojourn_node::store::{Crash, SimDisk};
 use tokio::sync::{mpsc, watch};
 use turmoil::Sim;
@@ -19,11 +19,11 @@ use super::config::node_config;
 use super::node::{ProcessState, SimNode};
 use super::observer;
 use crate::env::{DirectedLink, DiskLatencyModel, HostClock, HostFreezer, HostId, NetworkFaultLayer};
+use crate::internal::plan::admission::PREVIOUS_CLUSTER;
+use crate::internal::plan::{NodeId, Plan, has_admission_workload};
+use crate::internal::record::{DiskLoss, NodeState, RunEvent};
+use crate::internal::recorder::SharedRecorder;
 use crate::interpose;
-use crate::plan::admission::PREVIOUS_CLUSTER;
-use crate::plan::{NodeId, Plan, has_admission_workload};
-use crate::record::{DiskLoss, NodeState, RunEvent};
-use crate::recorder::SharedRecorder;
 use crate::run_error::SimulationAborted;
 
 /// The simulated time that passes in one simulation step. A message arrives in the first step after its
@@ -72,7 +72,7 @@ impl SimulatedWorld {
         let ca = ClusterCa::new().map_err(|error| SimulationAborted(error.to_string()))?;
         let turmoil_sim = turmoil::Builder::new()
             .rng_seed(plan.seed)
-            .epoch(std::time::UNIX_EPOCH + Duration::from_millis(crate::record::START_UNIX_MS))
+            .epoch(std::time::UNIX_EPOCH + Duration::from_millis(crate::internal::record::START_UNIX_MS))
             .simulation_duration(Duration::MAX)
             .tick_duration(STEP_DURATION)
             .tcp_capacity(IN_FLIGHT_TCP_SEGMENTS_MAX)
@@ -229,7 +229,7 @@ impl SimulatedWorld {
         name: String,
         region_index: usize,
         disk: SimDisk,
-        config: Config,
+        config: Settings,
     ) -> Arc<SimNode> {
         let shape = &self.plan.shape;
         let rng_seed = self.plan.seed ^ (u64::from(id.0) + 1).wrapping_mul(0xd6e8_feb8_6659_fd93);

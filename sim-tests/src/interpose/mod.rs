@@ -10,7 +10,7 @@ mod symbols;
 
 use std::cell::Cell;
 
-use crate::record::START_UNIX_MS;
+use crate::internal::record::START_UNIX_MS;
 
 // These are read inside intercepted libc calls, so they need constant initializers and no destructors.
 thread_local! {

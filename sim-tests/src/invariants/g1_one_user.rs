@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use super::Invariant;
+use crate::internal::plan::{Action, NodeId, Privileges, SessionId, operation_index_from_value};
+use crate::internal::record::{ObservedSessionContent, ObservedSessionState, RunEvent, SessionIdVersion};
 use crate::oracle::{LiveObservation, Oracle, RequestId, TrackedRequest};
-use crate::plan::{Action, NodeId, Privileges, SessionId, operation_index_from_value};
-use crate::record::{ObservedSessionContent, ObservedSessionState, RunEvent, SessionIdVersion};
 
 /// Checks every login and field that a read, a probe or an access token shows.
 pub(crate) struct OneUserInvariant;

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
+use crate::internal::plan::{Action, NodeId, SessionId};
+use crate::internal::record::{ObservedSessionState, RecordedSimulationPhase, RunEvent};
 use crate::oracle::{Oracle, RequestStatus, SessionObservation, TrackedRequest, WritePersistence};
-use crate::plan::{Action, NodeId, SessionId};
-use crate::record::{ObservedSessionState, RecordedSimulationPhase, RunEvent};
 
 /// Checks that the reporting node never serves an ended session again, and that no replica does once they agree.
 /// The only exception is a fault that may have erased the ending from that node's disk.

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use super::Invariant;
+use crate::internal::plan::{NodeId, SessionId};
+use crate::internal::record::{ObservedSessionState, RunEvent, SessionIdVersion};
 use crate::oracle::{Oracle, SessionObservation, TrackedRequest};
-use crate::plan::{NodeId, SessionId};
-use crate::record::{ObservedSessionState, RunEvent, SessionIdVersion};
 
 /// The default lifetime of an access token, less the rounding of `exp` and the clock skew.
 const TOKEN_LIFETIME_US_MIN: u64 = 298_000_000;

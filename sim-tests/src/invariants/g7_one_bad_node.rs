@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use super::Invariant;
 use super::i31_redis_local_first::pipelines_that_may_query_other_regions;
+use crate::internal::plan::{NodeId, SimulationDetailLevel};
+use crate::internal::record::{NodeState, RunEvent};
 use crate::oracle::Oracle;
 use crate::oracle::redis::{ClusterHealthHistory, RedisOperation};
-use crate::plan::{NodeId, SimulationDetailLevel};
-use crate::record::{NodeState, RunEvent};
 
 /// How old a node's status may be when it is recorded.
 const STATUS_AGE_US_MAX: u64 = 50_000;

@@ -5,8 +5,8 @@ use super::g1_one_user::OneUserInvariant;
 use super::g2_final_logouts::FinalLogoutInvariant;
 use super::g4_no_false_logouts::NoFalseLogoutInvariant;
 use super::testing::{NODES, SESSION, TestRun, live_with, logged_in_by, synced_op};
-use crate::plan::{Action, LoginRpc, NodeId, Privileges, SimulationDetailLevel};
-use crate::record::{
+use crate::internal::plan::{Action, LoginRpc, NodeId, Privileges, SimulationDetailLevel};
+use crate::internal::record::{
     DiskLoss, ObservedLogin, ObservedSessionState, RequestRejectionReason, RunEvent, SessionIdVersion,
 };
 

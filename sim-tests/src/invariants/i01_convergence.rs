@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Invariant;
-use crate::oracle::Oracle;
-use crate::plan::{NodeId, SessionId, SimulationDetailLevel};
-use crate::record::{
+use crate::internal::plan::{NodeId, SessionId, SimulationDetailLevel};
+use crate::internal::record::{
     LOST_RECORD_SENTINEL_HASH, NodeSample, NodeState, ObservedSessionState, RecordedSimulationPhase, RunEvent,
 };
+use crate::oracle::Oracle;
 
 /// Checks that all replicas of a partition have equal digests and session states at the end of the run, and
 /// that they are not all empty.
@@ -177,8 +177,8 @@ fn may_expire_during_replica_comparison(oracle: &Oracle, session: SessionId, at_
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
-    use crate::plan::{Action, PlannedOperation};
-    use crate::record::{RequestRejectionReason, RequestResult};
+    use crate::internal::plan::{Action, PlannedOperation};
+    use crate::internal::record::{RequestRejectionReason, RequestResult};
 
     fn run_in_comparison_phase() -> TestRun<ConvergenceInvariant> {
         let mut run =

@@ -1,9 +1,9 @@
 //! I3: an acknowledged write survives the failures that its durability and consistency level cover.
 
 use super::Invariant;
+use crate::internal::plan::{Action, CausalTokenChoice, NodeId};
+use crate::internal::record::{ObservedSessionState, RecordedSimulationPhase, RunEvent, SessionIdVersion};
 use crate::oracle::{Oracle, RequestId, RequestStatus, SessionObservation, TrackedRequest};
-use crate::plan::{Action, CausalTokenChoice, NodeId};
-use crate::record::{ObservedSessionState, RecordedSimulationPhase, RunEvent, SessionIdVersion};
 
 /// Checks that a node's reads reflect the writes that it acknowledged, unless a fault may have destroyed
 /// those writes.
@@ -111,8 +111,8 @@ fn is_revoke_request(oracle: &Oracle, id: RequestId) -> bool {
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with, synced_op};
     use super::*;
-    use crate::plan::{Consistency, Fault, PlannedOperation};
-    use crate::record::{DiskLoss, NodeState, RequestResult};
+    use crate::internal::plan::{Consistency, Fault, PlannedOperation};
+    use crate::internal::record::{DiskLoss, NodeState, RequestResult};
 
     const SET: Action = Action::SetAttribute { attribute_index: 1 };
 
@@ -204,7 +204,7 @@ mod tests {
         assert_eq!(finish_with_state(&mut unknown, live_with_value("v1")), Ok(()));
         assert_eq!(finish_with_state(&mut unknown, live_with(|_| {})), Ok(()));
         let mut rejected = run_with_session(default_op(SET));
-        rejected.reject(1, crate::record::RequestRejectionReason::Unavailable).unwrap();
+        rejected.reject(1, crate::internal::record::RequestRejectionReason::Unavailable).unwrap();
         assert!(
             finish_with_state(&mut rejected, live_with_value("v1")).unwrap_err().contains("no request wrote")
         );

@@ -1,9 +1,9 @@
 //! I4: a quorum read sees every write that a quorum has acknowledged.
 
 use super::Invariant;
+use crate::internal::plan::CausalTokenChoice;
+use crate::internal::record::{ObservedSessionState, RunEvent};
 use crate::oracle::{Oracle, RequestStatus, SessionObservation};
-use crate::plan::CausalTokenChoice;
-use crate::record::{ObservedSessionState, RunEvent};
 
 /// Checks that a quorum read sees all earlier quorum writes, even if partitions moved between nodes in the
 /// meantime.
@@ -44,8 +44,8 @@ impl Invariant for QuorumReadInvariant {
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
-    use crate::plan::{Action, Consistency, NodeId, PlannedOperation};
-    use crate::record::DiskLoss;
+    use crate::internal::plan::{Action, Consistency, NodeId, PlannedOperation};
+    use crate::internal::record::DiskLoss;
 
     const REMOTE_NODE: NodeId = NodeId(8);
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
+use crate::internal::plan::{Action, NodeId, SessionId};
+use crate::internal::record::{ObservedSessionState, RequestResult, RunEvent};
 use crate::oracle::{Oracle, WritePersistence};
-use crate::plan::{Action, NodeId, SessionId};
-use crate::record::{ObservedSessionState, RequestResult, RunEvent};
 
 /// Checks that a node neither serves nor modifies a session after it has acknowledged or reported the
 /// session's revocation. Neither a delayed write nor a restart may bring the session back.
@@ -167,8 +167,8 @@ impl RevocationPermanenceInvariant {
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
-    use crate::plan::Fault;
-    use crate::record::DiskLoss;
+    use crate::internal::plan::Fault;
+    use crate::internal::record::DiskLoss;
 
     fn run_with_session() -> TestRun<RevocationPermanenceInvariant> {
         let mut run = run_with_plan();

@@ -1,9 +1,9 @@
 //! I6: an acknowledged revocation eventually takes effect on every node.
 
 use super::Invariant;
+use crate::internal::plan::{Action, SessionId};
+use crate::internal::record::{ObservedSessionState, RunEvent};
 use crate::oracle::{Oracle, TrackedRequest};
-use crate::plan::{Action, SessionId};
-use crate::record::{ObservedSessionState, RunEvent};
 
 /// Checks that a session is not live on any replica at the end of the run, if its revocation was acknowledged
 /// and durable. This includes replicas that had a long outage.
@@ -57,8 +57,8 @@ fn find_durable_revocation(oracle: &Oracle, session: SessionId) -> Option<&Track
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with, synced_op};
     use super::*;
-    use crate::plan::PlannedOperation;
-    use crate::record::{DiskLoss, RecordedSimulationPhase};
+    use crate::internal::plan::PlannedOperation;
+    use crate::internal::record::{DiskLoss, RecordedSimulationPhase};
 
     fn run_with_crash_after_revoke(revoke: PlannedOperation) -> TestRun<NoResurrectionInvariant> {
         let mut run =

@@ -3,9 +3,9 @@
 //! with its claim.
 
 use super::Invariant;
+use crate::internal::plan::{NodeId, SessionId};
+use crate::internal::record::{ObservedSessionState, RequestResult, RunEvent};
 use crate::oracle::{Oracle, TrackedRequest};
-use crate::plan::{NodeId, SessionId};
-use crate::record::{ObservedSessionState, RequestResult, RunEvent};
 
 /// Checks that logging out all sessions of a user or a namespace ends every such session that already
 /// existed.
@@ -103,8 +103,8 @@ fn check_not_live_after_logout(
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with, logged_in_by, synced_op};
     use super::*;
-    use crate::plan::{Action, PlannedOperation, Privileges};
-    use crate::record::{DiskLoss, RecordedSimulationPhase};
+    use crate::internal::plan::{Action, PlannedOperation, Privileges};
+    use crate::internal::record::{DiskLoss, RecordedSimulationPhase};
 
     const LOGIN: Action = Action::Login { principal: 1 };
     const GLOBAL_LOGOUT: Action = Action::LogOutEverywhere { principal: 1 };

@@ -1,9 +1,9 @@
 //! I8: no node serves a session after its deadline, or while its own clock is wrong.
 
 use super::Invariant;
+use crate::internal::plan::{Action, NodeId};
+use crate::internal::record::{ObservedSessionState, RequestResult, RunEvent, START_UNIX_MS};
 use crate::oracle::{Oracle, TrackedRequest};
-use crate::plan::{Action, NodeId};
-use crate::record::{ObservedSessionState, RequestResult, RunEvent, START_UNIX_MS};
 
 /// How long a node on a healthy network may take to detect that its clock is wrong. This allows for a few
 /// heartbeats from its peers. The period starts over when the node restarts.
@@ -140,8 +140,8 @@ fn check_clock_step_detected(
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
-    use crate::plan::{Fault, SimulationDetailLevel};
-    use crate::record::RecordedSimulationPhase;
+    use crate::internal::plan::{Fault, SimulationDetailLevel};
+    use crate::internal::record::RecordedSimulationPhase;
 
     fn run_with_faults(faults: &[Fault]) -> TestRun<SessionExpiryInvariant> {
         let plan = [default_op(Action::Create), default_op(Action::Read), default_op(Action::Touch)];

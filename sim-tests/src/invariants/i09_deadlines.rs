@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
-use crate::oracle::Oracle;
-use crate::plan::{NodeId, SessionId};
-use crate::record::{
+use crate::internal::plan::{NodeId, SessionId};
+use crate::internal::record::{
     DiskLoss, ObservedSessionContent, ObservedSessionState, RequestResult, RunEvent, START_UNIX_MS,
 };
+use crate::oracle::Oracle;
 
 /// Checks that a session's absolute deadline never increases on any one node, and that the session's expiry
 /// time never exceeds that deadline.
@@ -107,7 +107,7 @@ impl AbsoluteDeadlineInvariant {
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, initial_content, live_with};
     use super::*;
-    use crate::plan::Action;
+    use crate::internal::plan::Action;
 
     fn run_with_session() -> TestRun<AbsoluteDeadlineInvariant> {
         let mut run = TestRun::new(AbsoluteDeadlineInvariant::default())

@@ -1,9 +1,9 @@
 //! I10: a request with a causal token sees all writes that the token covers, or fails with `NOT_YET`.
 
 use super::Invariant;
+use crate::internal::plan::CausalTokenChoice;
+use crate::internal::record::{ObservedSessionState, RunEvent};
 use crate::oracle::{Oracle, SessionObservation};
-use crate::plan::CausalTokenChoice;
-use crate::record::{ObservedSessionState, RunEvent};
 
 /// Checks read-your-writes with causal tokens: a request that sends a token must see all writes that the
 /// token includes, on any node and even after crashes.
@@ -46,8 +46,8 @@ impl Invariant for CausalTokenInvariant {
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
-    use crate::plan::{Action, PlannedOperation};
-    use crate::record::{DiskLoss, RequestRejectionReason, RequestResult};
+    use crate::internal::plan::{Action, PlannedOperation};
+    use crate::internal::record::{DiskLoss, RequestRejectionReason, RequestResult};
 
     const SET: Action = Action::SetAttribute { attribute_index: 1 };
 

@@ -1,9 +1,9 @@
 //! I11: a request with a forged causal token fails with `NOT_YET`, and the token has no other effect.
 
 use super::Invariant;
+use crate::internal::plan::CausalTokenChoice;
+use crate::internal::record::{RequestRejectionReason, RequestResult, RunEvent};
 use crate::oracle::Oracle;
-use crate::plan::CausalTokenChoice;
-use crate::record::{RequestRejectionReason, RequestResult, RunEvent};
 
 /// Checks that no request with a forged causal token is served. The other invariants check that such a token
 /// does not affect other requests.
@@ -36,7 +36,7 @@ impl Invariant for ForgedTokenInvariant {
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
-    use crate::plan::{Action, PlannedOperation};
+    use crate::internal::plan::{Action, PlannedOperation};
 
     #[test]
     fn rejects_served_request_with_forged_token() {

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::Invariant;
-use crate::oracle::{Oracle, RequestId, RequestStatus, SessionIdObservation, TrackedRequest};
-use crate::plan::{Action, NodeId, SessionId};
-use crate::record::{
+use crate::internal::plan::{Action, NodeId, SessionId};
+use crate::internal::record::{
     ObservedSessionContent, ObservedSessionState, RequestRejectionReason, RunEvent, SessionIdVersion,
 };
+use crate::oracle::{Oracle, RequestId, RequestStatus, SessionIdObservation, TrackedRequest};
 
 /// Checks that nodes accept and reject the right session IDs after a rotation, which replaces a session's ID
 /// with a new one. A rotation may have a grace period, in which the old ID stays valid.
@@ -150,8 +150,8 @@ fn check_reported_session_id(
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with, synced_op};
     use super::*;
-    use crate::plan::{CausalTokenChoice, PlannedOperation};
-    use crate::record::{DiskLoss, RecordedSimulationPhase, RequestResult};
+    use crate::internal::plan::{CausalTokenChoice, PlannedOperation};
+    use crate::internal::record::{DiskLoss, RecordedSimulationPhase, RequestResult};
 
     const ORIGINAL_ID: SessionIdVersion = SessionIdVersion::Original;
     const ROTATE_WITHOUT_GRACE: Action = Action::RotateId { grace_ms: 0 };

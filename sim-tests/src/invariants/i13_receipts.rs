@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
+use crate::internal::plan::{NodeId, SessionId};
+use crate::internal::record::{ObservedSessionState, RequestResult, RunEvent};
 use crate::oracle::{Oracle, WritePersistence};
-use crate::plan::{NodeId, SessionId};
-use crate::record::{ObservedSessionState, RequestResult, RunEvent};
 
 /// The maximum time that a node takes to detect that a peer has failed: three seconds without a message, plus
 /// a margin for a slow link.
@@ -111,8 +111,8 @@ fn must_retain_revocation(node: NodeId, reported_us: u64, until_us: u64, oracle:
 mod tests {
     use super::super::testing::{NODES, SESSION, TestRun, default_op, live_with};
     use super::*;
-    use crate::plan::Action;
-    use crate::record::DiskLoss;
+    use crate::internal::plan::Action;
+    use crate::internal::record::DiskLoss;
 
     fn run_with_revocation() -> TestRun<RevocationReceiptInvariant> {
         let plan = [default_op(Action::Create), default_op(Action::Revoke), default_op(Action::Read)];

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
+use crate::internal::plan::{Action, NodeId, SessionId};
+use crate::internal::record::{RegionReplicationProgress, RunEvent};
 use crate::oracle::{Oracle, TrackedRequest, WritePersistence};
-use crate::plan::{Action, NodeId, SessionId};
-use crate::record::{RegionReplicationProgress, RunEvent};
 
 /// Checks that a node never understates its replication lag.
 ///
@@ -81,7 +81,7 @@ fn is_first_revocation(request: &TrackedRequest, oracle: &Oracle) -> bool {
 mod tests {
     use super::super::testing::{NODES, SESSION, TestRun, default_op};
     use super::*;
-    use crate::record::DiskLoss;
+    use crate::internal::record::DiskLoss;
 
     /// Returns a run in which node 1 revoked the session at 102 ms.
     fn run_with_revocation() -> TestRun<RevocationLagInvariant> {

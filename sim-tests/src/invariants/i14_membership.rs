@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
+use crate::internal::plan::NodeId;
+use crate::internal::record::{NodeState, RunEvent};
 use crate::oracle::Oracle;
-use crate::plan::NodeId;
-use crate::record::{NodeState, RunEvent};
 
 /// Checks that all nodes with the same membership version (epoch) have the same membership, and that a
 /// running node's version never decreases.
@@ -54,7 +54,7 @@ impl MembershipAgreementInvariant {
 mod tests {
     use super::super::testing::{NODES, TestRun};
     use super::*;
-    use crate::record::{DiskLoss, NodeSample};
+    use crate::internal::record::{DiskLoss, NodeSample};
 
     fn report_membership(
         run: &mut TestRun<MembershipAgreementInvariant>,

@@ -1,9 +1,9 @@
 //! I15: a removed node serves no requests, and the cluster rejects a node whose disk was cloned or wiped.
 
 use super::Invariant;
+use crate::internal::plan::NodeId;
+use crate::internal::record::{RequestResult, RunEvent};
 use crate::oracle::Oracle;
-use crate::plan::NodeId;
-use crate::record::{RequestResult, RunEvent};
 
 /// How long a node on a healthy network may take to learn that it was removed.
 const REMOVAL_DETECTION_US_MAX: u64 = 5_000_000;
@@ -61,8 +61,8 @@ fn check_not_serving_after_removal(
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
-    use crate::plan::{Action, Fault};
-    use crate::record::NodeState;
+    use crate::internal::plan::{Action, Fault};
+    use crate::internal::record::NodeState;
 
     fn run_with_removed_node() -> TestRun<FencingInvariant> {
         let plan = [default_op(Action::Create), default_op(Action::Read)];

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
+use crate::internal::plan::{NodeId, SessionId, SimulationDetailLevel};
+use crate::internal::record::{NodeState, ObservedSessionState, RunEvent};
 use crate::oracle::Oracle;
-use crate::plan::{NodeId, SessionId, SimulationDetailLevel};
-use crate::record::{NodeState, ObservedSessionState, RunEvent};
 
 /// Checks that a node keeps each session's record until at least `removal_margin_ms` after the session's
 /// absolute deadline.
@@ -82,8 +82,8 @@ fn check_deletion_allowed(
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op};
     use super::*;
-    use crate::plan::{Action, Fault};
-    use crate::record::DiskLoss;
+    use crate::internal::plan::{Action, Fault};
+    use crate::internal::record::DiskLoss;
 
     fn run_with_tombstone() -> TestRun<RecordRetentionInvariant> {
         let mut run = TestRun::new(RecordRetentionInvariant::default())

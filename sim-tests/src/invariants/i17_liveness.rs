@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Invariant;
+use crate::internal::record::{ObservedSessionState, RecordedSimulationPhase, RequestResult, RunEvent};
 use crate::oracle::{Oracle, RequestId};
-use crate::record::{ObservedSessionState, RecordedSimulationPhase, RequestResult, RunEvent};
 
 /// Checks that the cluster recovers after all faults have ended: every pending request completes, and every
 /// new request succeeds.
@@ -110,8 +110,8 @@ impl LivenessInvariant {
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
-    use crate::plan::{Action, Fault};
-    use crate::record::RequestRejectionReason;
+    use crate::internal::plan::{Action, Fault};
+    use crate::internal::record::RequestRejectionReason;
 
     fn run_in_liveness_phase() -> TestRun<LivenessInvariant> {
         let mut run =

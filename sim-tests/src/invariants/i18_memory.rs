@@ -1,8 +1,8 @@
 //! I18: the data that a node buffers for its peers stays within its limits.
 
 use super::Invariant;
+use crate::internal::record::RunEvent;
 use crate::oracle::Oracle;
-use crate::record::RunEvent;
 
 /// The size of the largest log entry in a simulation. A peer's replication buffer may exceed its limit by one
 /// such entry.
@@ -45,7 +45,7 @@ impl Invariant for BufferLimitInvariant {
 mod tests {
     use super::super::testing::{NODES, TestRun};
     use super::*;
-    use crate::record::NodeSample;
+    use crate::internal::record::NodeSample;
 
     fn check_buffer_sizes(largest_peer_buffer_bytes: u64, deferred_write_bytes: u64) -> Result<(), String> {
         let sample = NodeSample { largest_peer_buffer_bytes, deferred_write_bytes, ..NodeSample::default() };

@@ -1,8 +1,8 @@
 //! I20: a malformed or forged log entry is rejected and never forwarded.
 
 use super::Invariant;
+use crate::internal::record::RunEvent;
 use crate::oracle::Oracle;
-use crate::record::RunEvent;
 
 /// Checks that no node accepts or forwards a malformed or forged log entry. The simulator tags each such
 /// entry that it injects, and records an `InvalidEntryPropagated` event if the tag appears in a stored

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Invariant;
+use crate::internal::plan::NodeId;
+use crate::internal::record::{DiskLoss, RunEvent, START_UNIX_MS};
 use crate::oracle::{Oracle, WritePersistence};
-use crate::plan::NodeId;
-use crate::record::{DiskLoss, RunEvent, START_UNIX_MS};
 
 /// The extra tolerance when checking how far a timestamp is ahead of a clock, in milliseconds. It allows for
 /// rounding and for delays within a node.
@@ -166,7 +166,7 @@ fn check_timestamp_not_far_in_future(
 mod tests {
     use super::super::testing::{NODES, TestRun};
     use super::*;
-    use crate::plan::Fault;
+    use crate::internal::plan::Fault;
 
     fn stamp_write(
         run: &mut TestRun<TimestampAndWriteIdInvariant>,

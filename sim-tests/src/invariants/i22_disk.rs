@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
+use crate::internal::plan::{Action, Fault, NodeId};
+use crate::internal::record::{NodeState, RequestResult, RunEvent};
 use crate::oracle::{Oracle, TrackedRequest, WritePersistence};
-use crate::plan::{Action, Fault, NodeId};
-use crate::record::{NodeState, RequestResult, RunEvent};
 
 /// Checks that a node acknowledges no writes between its first failed disk operation and its next restart.
 ///
@@ -94,8 +94,8 @@ fn always_writes_to_disk(request: &TrackedRequest) -> bool {
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, synced_op};
     use super::*;
-    use crate::plan::PlannedOperation;
-    use crate::record::DiskLoss;
+    use crate::internal::plan::PlannedOperation;
+    use crate::internal::record::DiskLoss;
 
     const SET: Action = Action::SetAttribute { attribute_index: 1 };
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::Invariant;
+use crate::internal::plan::SessionId;
+use crate::internal::record::{ObservedSessionContent, ObservedSessionState, RequestResult, RunEvent};
 use crate::oracle::Oracle;
-use crate::plan::SessionId;
-use crate::record::{ObservedSessionContent, ObservedSessionState, RequestResult, RunEvent};
 
 /// Checks that a retried increment is applied only once: a session's counter must stay within the range that
 /// its requests can add up to.
@@ -58,8 +58,8 @@ fn check_counter_in_range(
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
-    use crate::plan::{Action, NodeId};
-    use crate::record::DiskLoss;
+    use crate::internal::plan::{Action, NodeId};
+    use crate::internal::record::DiskLoss;
 
     fn run_with_retry_on(node: NodeId) -> TestRun<IdempotentRetryInvariant> {
         let plan = [

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Invariant;
+use crate::internal::plan::{Action, SessionId, SimulationDetailLevel};
+use crate::internal::record::{FeedEvent, RecordedSimulationPhase, RunEvent};
 use crate::oracle::{Oracle, TrackedRequest};
-use crate::plan::{Action, SessionId, SimulationDetailLevel};
-use crate::record::{FeedEvent, RecordedSimulationPhase, RunEvent};
 
 /// Checks that each region's change feed is complete and has no duplicates, even when its client disconnects
 /// and resumes.
@@ -173,7 +173,7 @@ fn may_be_missing_from_feed(request: &TrackedRequest, gap_us: Option<u64>, oracl
 mod tests {
     use super::super::testing::{NODES, SESSION, TestRun, default_op, synced_op};
     use super::*;
-    use crate::record::RequestResult;
+    use crate::internal::record::RequestResult;
 
     /// Returns a full-level run with one region, in which a session has been created and written.
     fn run_with_writes() -> TestRun<ChangeFeedInvariant> {

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use super::Invariant;
+use crate::internal::plan::{Action, CausalTokenChoice};
+use crate::internal::record::{ObservedSessionState, RunEvent};
 use crate::oracle::{Oracle, RequestId, SessionObservation, TrackedRequest};
-use crate::plan::{Action, CausalTokenChoice};
-use crate::record::{ObservedSessionState, RunEvent};
 
 /// Checks that no node responds with "not found" for a session that is live on another responsive node.
 ///
@@ -69,8 +69,8 @@ fn is_not_found_response_checkable(request: &TrackedRequest, oracle: &Oracle) ->
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op};
     use super::*;
-    use crate::plan::{Fault, NetworkPartitionMode, PlannedOperation};
-    use crate::record::{RequestRejectionReason, SessionIdVersion};
+    use crate::internal::plan::{Fault, NetworkPartitionMode, PlannedOperation};
+    use crate::internal::record::{RequestRejectionReason, SessionIdVersion};
 
     const READ: usize = 1;
     const READ_WITH_TOKEN: usize = 2;
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn allows_not_found_if_storing_node_is_unresponsive() {
-        use crate::record::NodeState::{Down, Paused, Up};
+        use crate::internal::record::NodeState::{Down, Paused, Up};
         for state in [Down, Paused] {
             let mut run = run_with_faults(&[]);
             run.set_node_state(NODES[0], state);

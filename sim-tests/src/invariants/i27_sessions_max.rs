@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
+use crate::internal::plan::{NodeId, SessionId};
+use crate::internal::record::{ObservedSessionState, RunEvent};
 use crate::oracle::Oracle;
-use crate::plan::{NodeId, SessionId};
-use crate::record::{ObservedSessionState, RunEvent};
 
 /// Checks that, at the end of the run, no user (principal) has more live sessions on any node than the policy
 /// allows.
@@ -54,8 +54,8 @@ impl Invariant for SessionsPerPrincipalInvariant {
 mod tests {
     use super::super::testing::{NODES, TestRun, logged_in_by, synced_op};
     use super::*;
-    use crate::plan::{Action, PlannedOperation, Privileges};
-    use crate::record::RecordedSimulationPhase;
+    use crate::internal::plan::{Action, PlannedOperation, Privileges};
+    use crate::internal::record::RecordedSimulationPhase;
 
     const LOGIN: Action = Action::Login { principal: 1 };
 

@@ -1,10 +1,10 @@
 //! I28: a Redis delete is final.
 
 use super::Invariant;
+use crate::internal::plan::redis::KeyKind;
+use crate::internal::record::{RedisReply, RunEvent};
 use crate::oracle::Oracle;
 use crate::oracle::redis::{KeyHistory, ObservedValue, RedisOperation};
-use crate::plan::redis::KeyKind;
-use crate::record::{RedisReply, RunEvent};
 
 /// Checks that an acknowledged Redis delete wins over every concurrent write, and that a request that loaded
 /// a session before its logout cannot save it again.

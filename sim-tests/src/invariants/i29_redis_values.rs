@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
+use crate::internal::record::RunEvent;
 use crate::oracle::Oracle;
 use crate::oracle::redis::KeyHistory;
-use crate::record::RunEvent;
 
 /// Checks that every Redis reply contains a value that some request wrote, and that no later write has
 /// certainly replaced.

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
+use crate::internal::plan::redis::{KeyKind, WorkloadCommand};
+use crate::internal::record::{RedisReply, RunEvent};
 use crate::oracle::Oracle;
 use crate::oracle::redis::{KeyHistory, ObservedValue, RedisOperation};
-use crate::plan::redis::{KeyKind, WorkloadCommand};
-use crate::record::{RedisReply, RunEvent};
 
 /// Checks that Redis commands are atomic: counters are exact, no two commands replace the same version of a
 /// key, and no client sees half of a two-key transaction.

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::Invariant;
+use crate::internal::plan::redis::{KeyKind, WorkloadCommand};
+use crate::internal::record::RunEvent;
 use crate::oracle::Oracle;
 use crate::oracle::redis::{KeyHistory, RedisOperation};
-use crate::plan::redis::{KeyKind, WorkloadCommand};
-use crate::record::RunEvent;
 
 /// The latency limit for a Redis command in a healthy region. A command that waited for an unresponsive peer
 /// exceeds it, because that wait takes 300 ms.

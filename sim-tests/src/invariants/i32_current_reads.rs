@@ -2,9 +2,9 @@
 //! the region's nodes are connected.
 
 use super::Invariant;
+use crate::internal::plan::{Action, NodeId, SessionId, SimulationDetailLevel};
+use crate::internal::record::{ObservedSessionState, RequestResult, RunEvent};
 use crate::oracle::{Oracle, TrackedRequest};
-use crate::plan::{Action, NodeId, SessionId, SimulationDetailLevel};
-use crate::record::{ObservedSessionState, RequestResult, RunEvent};
 
 /// The time within which a revocation must take effect in its region, in microseconds, as stated in
 /// `docs/operate/high-availability.md`.

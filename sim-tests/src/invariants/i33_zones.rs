@@ -1,9 +1,9 @@
 //! I33: every partition keeps its quorum when one of three availability zones fails.
 
 use super::Invariant;
+use crate::internal::plan::{Consistency, Fault};
+use crate::internal::record::{RequestResult, RunEvent};
 use crate::oracle::Oracle;
-use crate::plan::{Consistency, Fault};
-use crate::record::{RequestResult, RunEvent};
 
 /// Checks that `LocalQuorum` writes reach their quorum while one availability zone is down.
 ///

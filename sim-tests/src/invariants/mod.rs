@@ -49,9 +49,9 @@ mod testing;
 
 use std::collections::BTreeMap;
 
+use crate::internal::plan::{FaultClass, Plan};
+use crate::internal::record::{RedisRequestCounts, RequestCounts, RunEvent, Violation};
 use crate::oracle::Oracle;
-use crate::plan::{FaultClass, Plan};
-use crate::record::{RedisRequestCounts, RequestCounts, RunEvent, Violation};
 
 /// A property that must be true in every simulated run.
 pub(crate) trait Invariant: Send {

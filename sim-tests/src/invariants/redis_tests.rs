@@ -7,11 +7,11 @@ use super::i30_redis_atomicity::RedisAtomicityInvariant;
 use super::i31_redis_local_first::RedisRegionIndependenceInvariant;
 use super::testing::TestRun;
 use super::*;
-use crate::plan::redis::WorkloadCommand::{self, *};
-use crate::plan::redis::{KeyKind, WorkloadKey};
-use crate::plan::{Fault, MinorityPolicy, NetworkPartitionMode, NodeId, SimulationDetailLevel};
-use crate::record::RedisReply::{self, Array, Integer, Nil};
-use crate::record::{DiskLoss, NodeSample, NodeState, RecordedSimulationPhase, RedisRequest};
+use crate::internal::plan::redis::WorkloadCommand::{self, *};
+use crate::internal::plan::redis::{KeyKind, WorkloadKey};
+use crate::internal::plan::{Fault, MinorityPolicy, NetworkPartitionMode, NodeId, SimulationDetailLevel};
+use crate::internal::record::RedisReply::{self, Array, Integer, Nil};
+use crate::internal::record::{DiskLoss, NodeSample, NodeState, RecordedSimulationPhase, RedisRequest};
 
 /// Runs all Redis invariants, and reports the ID of the first one that fails.
 #[derive(Default)]

@@ -1,17 +1,17 @@
 //! Helpers for testing an invariant against a handwritten sequence of events.
 
 use super::Invariant;
-use crate::oracle::Oracle;
-use crate::plan::{
+use crate::internal::plan::{
     Action, CausalTokenChoice, Consistency, Durability, Fault, FaultClass, INITIAL_ATTRIBUTE, NodeId, Plan,
     PlannedFault, PlannedOperation, Privileges, SessionId, SessionIdChoice, SimulationDetailLevel,
     generate_simulation_plan, value_written_by_operation,
 };
-use crate::record::{
+use crate::internal::record::{
     DiskLoss, NodeState, ObservedLogin, ObservedSessionContent, ObservedSessionState,
     RecordedSimulationPhase, RequestRejectionReason, RequestResult, RunEvent, START_UNIX_MS,
     SessionIdVersion,
 };
+use crate::oracle::Oracle;
 use crate::session_content::principal_name;
 
 pub(super) const SESSION: SessionId = SessionId(0);

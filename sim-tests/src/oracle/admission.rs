@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{Oracle, WritePersistence};
-use crate::plan::NodeId;
-use crate::plan::admission::{AdmissionAction, LoginSource, Logout, PREVIOUS_CLUSTER, RaceSession};
-use crate::record::{AdmissionEvent, AdmissionOutcome, RecordedSimulationPhase, RunEvent};
+use crate::internal::plan::NodeId;
+use crate::internal::plan::admission::{AdmissionAction, LoginSource, Logout, PREVIOUS_CLUSTER, RaceSession};
+use crate::internal::record::{AdmissionEvent, AdmissionOutcome, RecordedSimulationPhase, RunEvent};
 
 pub(crate) struct AdmissionRequest {
     /// The latest event of the request.

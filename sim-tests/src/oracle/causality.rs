@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Oracle, RequestId, TrackedRequest};
-use crate::plan::{NodeId, SimulationDetailLevel};
+use crate::internal::plan::{NodeId, SimulationDetailLevel};
 use crate::retry_policy::may_reach_several_nodes;
 
 impl Oracle {

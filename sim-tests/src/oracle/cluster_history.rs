@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::node_history::{DataLoss, NodeHistory, TimeSpan};
-use crate::plan::{Fault, FaultClass, NodeId, Plan, SimulationDetailLevel};
-use crate::record::{DiskLoss, NodeState, RecordedSimulationPhase, RunEvent};
+use crate::internal::plan::{Fault, FaultClass, NodeId, Plan, SimulationDetailLevel};
+use crate::internal::record::{DiskLoss, NodeState, RecordedSimulationPhase, RunEvent};
 
 /// The extra time, beyond the configured sync interval, that a healthy node may need to sync a write to disk.
 const EXTRA_TIME_FOR_DISK_SYNC_US: u64 = 250_000;

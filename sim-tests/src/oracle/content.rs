@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::{Oracle, RequestId, TrackedRequest};
-use crate::plan::{
+use crate::internal::plan::{
     Action, INITIAL_ATTRIBUTE, NodeId, SessionId, operation_index_from_value, value_written_by_operation,
 };
-use crate::record::{ObservedSessionContent, ObservedSessionState, SessionIdVersion};
+use crate::internal::record::{ObservedSessionContent, ObservedSessionState, SessionIdVersion};
 
 /// A session state that a node reported, together with the ID that was used, the node and the time.
 #[derive(Clone, Copy, Debug)]

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{Oracle, RequestStatus, TrackedRequest};
-use crate::plan::{Action, SessionId, SimulationDetailLevel};
-use crate::record::RequestRejectionReason;
+use crate::internal::plan::{Action, SessionId, SimulationDetailLevel};
+use crate::internal::record::RequestRejectionReason;
 use crate::session_content::{END_SESSION_REASON, REVOKE_REASON};
 
 type HasCause = fn(&Oracle, SessionId) -> bool;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::content::SessionObservation;
 use super::{Oracle, RequestId, TrackedRequest};
-use crate::plan::{Action, SessionId};
+use crate::internal::plan::{Action, SessionId};
 
 /// Limits how often touches (requests that restart a session's idle timeout) cause a write. A node skips a
 /// touch that would extend the idle deadline by less than the idle timeout divided by this number.

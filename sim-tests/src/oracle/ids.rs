@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{Oracle, RequestId, TrackedRequest};
-use crate::plan::{Action, SessionId, SimulationDetailLevel};
-use crate::record::SessionIdVersion;
+use crate::internal::plan::{Action, SessionId, SimulationDetailLevel};
+use crate::internal::record::SessionIdVersion;
 
 /// A session ID that a node accepted or rejected, and the time span in which it did so.
 #[derive(Clone, Copy, Debug)]

@@ -1,7 +1,7 @@
 //! Determines under which user a write was applied, and whether a change of user may have discarded it.
 
 use super::{Oracle, TrackedRequest};
-use crate::plan::SessionId;
+use crate::internal::plan::SessionId;
 
 impl Oracle {
     /// Returns the requests that may have written a login to `session`, including empty logins.

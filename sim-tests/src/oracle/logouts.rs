@@ -1,7 +1,7 @@
 //! Finds the global, namespace and OIDC logouts that concern a session.
 
 use super::{Oracle, TrackedRequest};
-use crate::plan::{Action, OidcClaim, SessionId};
+use crate::internal::plan::{Action, OidcClaim, SessionId};
 
 impl Oracle {
     /// Returns the global logouts that do not keep `session`, each with its principal's number.

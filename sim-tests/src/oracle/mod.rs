@@ -29,11 +29,11 @@ pub(crate) use ids::SessionIdObservation;
 pub(crate) use request::{RequestId, RequestStatus, TrackedRequest};
 pub(crate) use sightings::LiveObservation;
 
-use crate::plan::{
+use crate::internal::plan::{
     Action, CausalTokenChoice, Consistency, FaultClass, NodeId, Plan, SessionId, SimulationDetailLevel,
     operation_index_from_value,
 };
-use crate::record::{
+use crate::internal::record::{
     NodeState, ObservedLogin, ObservedSessionState, RecordedSimulationPhase, RequestCounts,
     RequestRejectionReason, RequestResult, RunEvent, SessionIdVersion,
 };

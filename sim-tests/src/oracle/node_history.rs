@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::record::NodeState;
+use crate::internal::record::NodeState;
 
 /// The data that a node may have lost in one incident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use super::expiry::RENEWALS_PER_IDLE_TIMEOUT_MAX;
 use super::{Oracle, TrackedRequest};
-use crate::plan::{Action, PlannedPolicy, SessionId};
+use crate::internal::plan::{Action, PlannedPolicy, SessionId};
 
 impl Oracle {
     /// Returns the requests that may have set a policy.

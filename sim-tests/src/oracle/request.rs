@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::cluster_history::WritePersistence;
-use crate::plan::{Action, Durability, NodeId, PlannedOperation};
-use crate::record::{ObservedSessionContent, ObservedSessionState, RequestRejectionReason, SessionIdVersion};
+use crate::internal::plan::{Action, Durability, NodeId, PlannedOperation};
+use crate::internal::record::{
+    ObservedSessionContent, ObservedSessionState, RequestRejectionReason, SessionIdVersion,
+};
 
 /// Identifies a request as `(operation index in the plan, is_retry)`. A planned operation has up to two
 /// requests: the original and one retry.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Oracle, RequestId, TrackedRequest, WritePersistence};
-use crate::plan::{Consistency, NodeId, SessionId};
+use crate::internal::plan::{Consistency, NodeId, SessionId};
 
 impl Oracle {
     /// Returns the writes to a session that `node` itself applied before `from_us`, and must still have at

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Oracle, RequestId, RequestStatus, TrackedRequest};
-use crate::plan::{Action, SessionId};
+use crate::internal::plan::{Action, SessionId};
 
 /// The minimum time for which a node remembers an idempotency key, in microseconds. It is the node's
 /// configured retention time, minus a margin for clock error.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{Oracle, RequestId, TrackedRequest, WritePersistence};
-use crate::plan::{NodeId, SessionId, operation_index_from_value};
-use crate::record::{
+use crate::internal::plan::{NodeId, SessionId, operation_index_from_value};
+use crate::internal::record::{
     ObservedSessionContent, ObservedSessionState, RequestResult, RunEvent, SessionIdVersion,
 };
 

@@ -1,7 +1,7 @@
 //! Formats the requests and responses of the admission workload.
 
-use crate::plan::admission::{AdmissionAction, LoginSource, Logout, PREVIOUS_CLUSTER, RaceSession};
-use crate::record::{AdmissionEvent, AdmissionOutcome};
+use crate::internal::plan::admission::{AdmissionAction, LoginSource, Logout, PREVIOUS_CLUSTER, RaceSession};
+use crate::internal::record::{AdmissionEvent, AdmissionOutcome};
 use crate::session_content::principal_name;
 
 pub(crate) fn describe_admission_event(event: &AdmissionEvent) -> String {

@@ -3,8 +3,10 @@
 use super::request::{describe_request, describe_request_briefly};
 use super::response::{describe_result, describe_session_state};
 use super::{ClusterNames, describe_admission_event, format_count, substitute_node_names};
-use crate::plan::{FaultClass, NodeId, Plan};
-use crate::record::{DiskLoss, FeedEvent, NodeState, RecordedSimulationPhase, RunEvent, SessionIdVersion};
+use crate::internal::plan::{FaultClass, NodeId, Plan};
+use crate::internal::record::{
+    DiskLoss, FeedEvent, NodeState, RecordedSimulationPhase, RunEvent, SessionIdVersion,
+};
 
 /// Formats an event as one line that starts with its simulated time in seconds.
 #[must_use]

@@ -1,7 +1,7 @@
 //! Formats faults as sentences.
 
 use super::{ClusterNames, format_duration_ms};
-use crate::plan::{Fault, NetworkPartitionMode};
+use crate::internal::plan::{Fault, NetworkPartitionMode};
 
 /// Describes a fault in one sentence, without its start time or duration.
 #[must_use]

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::ClusterNames;
-use crate::plan::NodeId;
+use crate::internal::plan::NodeId;
 
 /// Returns `message` with each reference such as `node 3` replaced by that node's name.
 ///
@@ -38,7 +38,7 @@ fn find_node_reference(text: &str) -> Option<(Range<usize>, NodeId)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{SimulationDetailLevel, generate_simulation_plan};
+    use crate::internal::plan::{SimulationDetailLevel, generate_simulation_plan};
 
     fn substitute_in(message: &str) -> String {
         let mut shape = generate_simulation_plan(1, SimulationDetailLevel::Core).shape;

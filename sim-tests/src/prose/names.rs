@@ -1,6 +1,6 @@
 //! Display names for the nodes and regions of a plan.
 
-use crate::plan::{NodeId, SimClusterConfig};
+use crate::internal::plan::{NodeId, SimClusterConfig};
 
 /// The display names of a cluster's nodes and regions. For example, the second node of region `eu` is `eu-2`.
 /// A node that joins during the run is named by its number instead, such as `node 9`.

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{ClusterNames, describe_fault, format_count, format_duration_ms};
-use crate::plan::{Action, LatencyRange, Plan, PlannedFault, SimClusterConfig, SimulationDetailLevel};
+use crate::internal::plan::{
+    Action, LatencyRange, Plan, PlannedFault, SimClusterConfig, SimulationDetailLevel,
+};
 
 /// Describes a plan as lines of text: its seed, cluster, latencies, workload and fault schedule.
 #[must_use]

@@ -1,7 +1,7 @@
 //! Formats planned requests as text.
 
 use super::format_duration_ms;
-use crate::plan::{
+use crate::internal::plan::{
     Action, CausalTokenChoice, Consistency, Durability, PlannedOperation, PlannedPolicy, SessionIdChoice,
 };
 
@@ -134,7 +134,7 @@ pub(crate) fn label_for_causal_token(token: CausalTokenChoice) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::SessionId;
+    use crate::internal::plan::SessionId;
 
     fn planned_operation(action: Action) -> PlannedOperation {
         PlannedOperation {

@@ -1,7 +1,7 @@
 //! Formats request results, and the session states that replicas report.
 
 use super::ClusterNames;
-use crate::record::{
+use crate::internal::record::{
     ObservedSessionContent, ObservedSessionState, RequestRejectionReason, RequestResult, SessionIdVersion,
 };
 

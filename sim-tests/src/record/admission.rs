@@ -1,7 +1,7 @@
 //! The requests and responses of the admission workload.
 
-use crate::plan::NodeId;
-use crate::plan::admission::AdmissionAction;
+use crate::internal::plan::NodeId;
+use crate::internal::plan::admission::AdmissionAction;
 
 /// The start or the end of a request that adopts, restores, reads or ends a session of the admission workload.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::{AdmissionEvent, RedisReply, RedisRequest, RedisRequestCounts};
-use crate::plan::{FaultClass, NodeId, Privileges, SessionId};
+use crate::internal::plan::{FaultClass, NodeId, Privileges, SessionId};
 
 /// The sentinel that is recorded instead of a session's state hash if the node has lost the session to disk
 /// corruption.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::plan::redis::{WorkloadCommand, WorkloadKey};
-use crate::plan::{FaultClass, NodeId};
+use crate::internal::plan::redis::{WorkloadCommand, WorkloadKey};
+use crate::internal::plan::{FaultClass, NodeId};
 
 /// A request that a Redis client sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -7,9 +7,9 @@ use std::hash::Hash;
 
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::internal::plan::Plan;
+use crate::internal::record::{RunEvent, RunOutcome, Violation};
 use crate::invariants::InvariantChecker;
-use crate::plan::Plan;
-use crate::record::{RunEvent, RunOutcome, Violation};
 
 /// Checks the events of one run against the invariants, and hashes them so that two runs can be compared.
 ///

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::Recorder;
-use crate::record::{RunEvent, RunOutcome};
+use crate::internal::record::{RunEvent, RunOutcome};
 
 /// A cloneable handle to a run's recorder, for use by all simulated hosts.
 ///

@@ -3,8 +3,8 @@
 use super::canvas::{RowLabel, TimelineCanvas, pack_spans_into_rows};
 use super::escape::HtmlEscaped;
 use super::time::{TimeScale, format_time_us};
-use crate::prose::phase_name;
-use crate::record::{RecordedSimulationPhase, RunEvent, RunOutcome};
+use crate::internal::prose::phase_name;
+use crate::internal::record::{RecordedSimulationPhase, RunEvent, RunOutcome};
 
 /// The approximate number of major tick marks to draw on the time axis.
 const MAJOR_TICK_MARK_COUNT_TARGET: u64 = 10;

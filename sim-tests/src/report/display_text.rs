@@ -1,6 +1,6 @@
 //! Display text for node states and invariants.
 
-use crate::record::NodeState;
+use crate::internal::record::NodeState;
 
 /// Returns the text that the report shows for a node state.
 pub(super) fn node_state_label(state: NodeState) -> &'static str {

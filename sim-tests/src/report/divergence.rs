@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::time::{TimeScale, format_time_us};
-use crate::plan::NodeId;
-use crate::record::{NodeState, RunEvent, RunOutcome};
+use crate::internal::plan::NodeId;
+use crate::internal::record::{NodeState, RunEvent, RunOutcome};
 
 /// The maximum number of cells in the heat map of replica divergence. The limit keeps the HTML page small.
 const HEAT_MAP_CELLS_MAX: usize = 12_000;

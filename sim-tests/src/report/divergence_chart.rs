@@ -2,8 +2,8 @@
 
 use super::canvas::{BarStyle, RowLabel, TimelineCanvas};
 use super::divergence::{DivergenceHeatMapColumn, build_divergence_heat_map};
-use crate::plan::Plan;
-use crate::record::RunOutcome;
+use crate::internal::plan::Plan;
+use crate::internal::record::RunOutcome;
 
 const BAR_CHART_HEIGHT_PX: u32 = 34;
 

@@ -2,8 +2,8 @@
 //! of all runs, and where time 0 is.
 
 use super::escape::HtmlEscaped;
-use crate::plan::Plan;
-use crate::record::{RecordedSimulationPhase, RunEvent, RunOutcome};
+use crate::internal::plan::Plan;
+use crate::internal::record::{RecordedSimulationPhase, RunEvent, RunOutcome};
 
 /// The name of a drill (a user-defined outage) and the combined results of its runs, for display in its HTML
 /// report.

@@ -1,8 +1,8 @@
 //! Formats the target of a fault as a short label.
 
 use super::time::format_offset_ms;
-use crate::plan::Fault;
-use crate::prose::ClusterNames;
+use crate::internal::plan::Fault;
+use crate::internal::prose::ClusterNames;
 
 /// Returns a short label for a fault's timeline row. It names the affected nodes or region, or gives the size
 /// of the fault.

@@ -6,9 +6,9 @@ use super::canvas::{BarStyle, RowLabel, TimelineCanvas};
 use super::escape::HtmlEscaped;
 use super::fault_target::fault_target_label;
 use super::time::format_time_us;
-use crate::plan::{Fault, FaultClass, Plan};
-use crate::prose::{self, ClusterNames};
-use crate::record::{RunEvent, RunOutcome};
+use crate::internal::plan::{Fault, FaultClass, Plan};
+use crate::internal::prose::{self, ClusterNames};
+use crate::internal::record::{RunEvent, RunOutcome};
 
 /// A fault, with the times at which it started, first had an effect, and ended.
 pub(super) struct FaultHistory<'a> {

@@ -7,9 +7,9 @@ use super::display_text;
 use super::escape::{HtmlEscaped, truncate_with_ellipsis};
 use super::requests::{RequestResultKind, SentRequest};
 use super::time::format_time_us;
-use crate::plan::Plan;
-use crate::prose::{ClusterNames, substitute_node_names};
-use crate::record::RunOutcome;
+use crate::internal::plan::Plan;
+use crate::internal::prose::{ClusterNames, substitute_node_names};
+use crate::internal::record::RunOutcome;
 
 /// The number of characters after which the description of an invariant violation is truncated.
 const VIOLATION_DETAIL_CHARS_MAX: usize = 4_000;

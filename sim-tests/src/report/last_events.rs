@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use super::escape::{HtmlEscaped, truncate_with_ellipsis};
 use super::time::format_time_us;
 use super::violation_subjects::EntitiesInViolation;
-use crate::plan::{NodeId, Plan, SessionId};
-use crate::prose::{self, ClusterNames};
-use crate::record::{ObservedSessionState, RunEvent, RunOutcome};
+use crate::internal::plan::{NodeId, Plan, SessionId};
+use crate::internal::prose::{self, ClusterNames};
+use crate::internal::record::{ObservedSessionState, RunEvent, RunOutcome};
 
 const EVENT_ROWS_MAX: usize = 100;
 const EVENT_DESCRIPTION_CHARS_MAX: usize = 400;

@@ -6,9 +6,9 @@ use super::canvas::{BarStyle, RowLabel, TimelineCanvas, pack_spans_into_rows};
 use super::faults::FaultHistory;
 use super::node_regions::NodeToRegionMap;
 use super::time::format_time_us;
-use crate::plan::{Fault, NodeId};
-use crate::prose::ClusterNames;
-use crate::record::RunOutcome;
+use crate::internal::plan::{Fault, NodeId};
+use crate::internal::prose::ClusterNames;
+use crate::internal::record::RunOutcome;
 
 /// The indexes of two regions, the lower one first. The same index twice stands for the network links within
 /// that region.

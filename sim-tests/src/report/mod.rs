@@ -28,10 +28,10 @@ mod violation_subjects;
 
 pub use drill_summary::DrillSummary;
 
-use crate::drill::is_logout_probe_client;
-use crate::plan::Plan;
-use crate::prose::ClusterNames;
-use crate::record::RunOutcome;
+use crate::internal::drill::is_logout_probe_client;
+use crate::internal::plan::Plan;
+use crate::internal::prose::ClusterNames;
+use crate::internal::record::RunOutcome;
 
 const PAGE_CSS: &str = include_str!("style.css");
 const PAGE_JAVASCRIPT: &str = include_str!("script.js");

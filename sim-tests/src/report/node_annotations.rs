@@ -4,9 +4,9 @@
 use super::canvas::{BarStyle, TimelineCanvas};
 use super::time::{TimeScale, format_offset_ms, format_time_us};
 use super::timeline_input::TimelineInput;
-use crate::plan::{NodeId, Plan};
-use crate::prose;
-use crate::record::RunEvent;
+use crate::internal::plan::{NodeId, Plan};
+use crate::internal::prose;
+use crate::internal::record::RunEvent;
 
 /// The minimum distance between two identical event symbols, in millionths of the timeline's width. Symbols
 /// that are closer are drawn as one.

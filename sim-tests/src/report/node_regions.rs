@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::plan::{Fault, NodeId, Plan};
-use crate::record::{RunEvent, RunOutcome};
+use crate::internal::plan::{Fault, NodeId, Plan};
+use crate::internal::record::{RunEvent, RunOutcome};
 
 /// The region index of every node that appeared in a run.
 pub(super) struct NodeToRegionMap {

@@ -4,8 +4,8 @@ use super::canvas::{BarStyle, RowLabel, TimelineCanvas};
 use super::time::format_time_us;
 use super::timeline_input::TimelineInput;
 use super::{display_text, node_annotations};
-use crate::plan::NodeId;
-use crate::record::{NodeState, RunEvent, RunOutcome};
+use crate::internal::plan::NodeId;
+use crate::internal::record::{NodeState, RunEvent, RunOutcome};
 
 /// The limit on the number of bars in a node's timeline row, where each bar is a period in one state, such as
 /// up or down. Above this limit, short periods are merged.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::canvas::{BarStyle, RowLabel, TimelineCanvas};
 use super::requests::{SentRequest, select_requests_for_display};
 use super::violation_subjects::EntitiesInViolation;
-use crate::plan::Plan;
-use crate::prose::ClusterNames;
+use crate::internal::plan::Plan;
+use crate::internal::prose::ClusterNames;
 
 /// The maximum number of requests that the timeline shows.
 const DRAWN_REQUESTS_MAX: usize = 1_500;

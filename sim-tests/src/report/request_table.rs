@@ -6,8 +6,8 @@ use super::escape::{HtmlEscaped, truncate_with_ellipsis};
 use super::requests::{RequestResultKind, SentRequest, select_requests_for_display};
 use super::time::format_time_us;
 use super::violation_subjects::EntitiesInViolation;
-use crate::plan::{Plan, SessionId};
-use crate::prose::{self, ClusterNames};
+use crate::internal::plan::{Plan, SessionId};
+use crate::internal::prose::{self, ClusterNames};
 
 /// The maximum number of requests that the table lists.
 const REQUEST_ROWS_MAX: usize = 1_200;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use super::time::format_time_us;
 use super::violation_subjects::EntitiesInViolation;
-use crate::plan::{Plan, PlannedOperation, SessionId};
-use crate::prose::{self, ClusterNames};
-use crate::record::{RequestResult, RunEvent, RunOutcome};
+use crate::internal::plan::{Plan, PlannedOperation, SessionId};
+use crate::internal::prose::{self, ClusterNames};
+use crate::internal::record::{RequestResult, RunEvent, RunOutcome};
 
 /// The category of a request's result, as the report shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,6 +1,6 @@
 //! Converts simulated times to positions on the timeline and to readable text.
 
-use crate::record::RunOutcome;
+use crate::internal::record::RunOutcome;
 
 /// Maps simulated time to a horizontal position on the timeline. Positions are percentages, so zooming
 /// stretches the chart but not its text.

@@ -5,7 +5,7 @@ use super::requests::RequestResultKind;
 use super::time::TimeScale;
 use super::timeline_input::TimelineInput;
 use super::{axis, display_text, divergence_chart, faults, links, nodes, request_lanes};
-use crate::record::NodeState;
+use crate::internal::record::NodeState;
 
 /// The SVG definitions of the timeline's fill patterns and symbols. They let readers tell items apart without
 /// relying on color.

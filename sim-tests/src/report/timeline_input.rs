@@ -4,9 +4,9 @@ use super::faults::FaultHistory;
 use super::node_regions::NodeToRegionMap;
 use super::requests::SentRequest;
 use super::violation_subjects::EntitiesInViolation;
-use crate::plan::Plan;
-use crate::prose::ClusterNames;
-use crate::record::RunOutcome;
+use crate::internal::plan::Plan;
+use crate::internal::prose::ClusterNames;
+use crate::internal::record::RunOutcome;
 
 /// The data from which the timeline is drawn.
 pub(super) struct TimelineInput<'a> {

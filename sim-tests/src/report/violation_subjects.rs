@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::plan::{NodeId, SessionId};
-use crate::record::RunOutcome;
+use crate::internal::plan::{NodeId, SessionId};
+use crate::internal::record::RunOutcome;
 
 /// The sessions, nodes and operations that an invariant violation's message mentions.
 #[derive(Default)]
@@ -42,7 +42,7 @@ impl EntitiesInViolation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::Violation;
+    use crate::internal::record::Violation;
 
     #[test]
     fn extracts_subjects_from_violation_message() {

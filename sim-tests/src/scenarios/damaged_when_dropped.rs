@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Fault, Plan, SimulationDetailLevel};
+use crate::internal::plan::{Action, Consistency, Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "damaged-when-all-others-dropped-it",

@@ -3,7 +3,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Plan, SimRegionConfig, SimulationDetailLevel};
+use crate::internal::plan::{Fault, Plan, SimRegionConfig, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "hundred-nodes",

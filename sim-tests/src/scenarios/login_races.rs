@@ -4,7 +4,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Plan, SimulationDetailLevel, add_login_races};
+use crate::internal::plan::{Fault, Plan, SimulationDetailLevel, add_login_races};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "login-races",

@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Plan, SimulationDetailLevel};
+use crate::internal::plan::{Action, Consistency, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "logout-found-done",

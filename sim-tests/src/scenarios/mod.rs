@@ -33,6 +33,7 @@ mod reads_of_all;
 mod redis_bad_node;
 mod redis_failover;
 mod redis_long_freeze;
+mod redis_membership;
 mod redis_new_region;
 mod redis_writer_lost;
 mod region_cut;
@@ -52,8 +53,8 @@ mod zone_lost;
 
 pub use found::{REGRESSIONS, RegressionTest};
 
+use crate::internal::plan::{PLAN_VERSION, Plan, REDIS_SCENARIO_PREFIX, SimulationDetailLevel};
 use crate::name_lookup::{UnknownNameError, find_by_name};
-use crate::plan::{PLAN_VERSION, Plan, REDIS_SCENARIO_PREFIX, SimulationDetailLevel};
 
 /// A named, fixed sequence of simulated events. A seed turns it into a concrete simulation plan.
 #[derive(Clone, Copy, Debug)]
@@ -81,8 +82,8 @@ pub enum PlanSource {
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read the saved plan of scenario {name}: {detail}")]
 pub struct InvalidStoredPlan {
-    name: &'static str,
-    detail: String,
+    pub(crate) name: &'static str,
+    pub(crate) detail: String,
 }
 
 impl Scenario {
@@ -101,7 +102,8 @@ impl Scenario {
     }
 }
 
-/// The scenarios that generate their plans from a seed. Stored regression plans are listed separately.
+/// The scenarios that generate their plans from a seed. Stored regression plans are listed separately. Add new
+/// ones at the end of either list, because `compat` offers the first ones.
 pub const GENERATED_SCENARIOS: &[Scenario] = &[
     region_cut::SCENARIO,
     bridge_partition::SCENARIO,
@@ -154,6 +156,9 @@ pub const GENERATED_SCENARIOS: &[Scenario] = &[
     returning_node::SCENARIO,
     zone_lost::SCENARIO,
     hundred_nodes::SCENARIO,
+    redis_membership::JOIN_THROUGH_SLOW_SEED,
+    redis_membership::JOIN_WITHOUT_RAFT,
+    redis_membership::DRAIN_ACROSS_CUT_LINK,
 ];
 
 /// Iterates over all scenarios: first the generated ones, then the regression tests.

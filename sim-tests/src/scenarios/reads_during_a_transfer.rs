@@ -8,7 +8,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, LatencyRange, NetworkPartitionMode, Plan, SimulationDetailLevel};
+use crate::internal::plan::{Action, Fault, LatencyRange, NetworkPartitionMode, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "reads-during-a-transfer",

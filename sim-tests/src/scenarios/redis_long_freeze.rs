@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, NodeId, Plan, SimulationDetailLevel};
+use crate::internal::plan::{Fault, NodeId, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "redis-long-freeze",

@@ -8,7 +8,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Fault, NetworkPartitionMode, Plan, SimulationDetailLevel};
+use crate::internal::plan::{Action, Consistency, Fault, NetworkPartitionMode, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "restarts-behind-a-repair",

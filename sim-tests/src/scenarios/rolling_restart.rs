@@ -5,7 +5,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Plan, SimulationDetailLevel};
+use crate::internal::plan::{Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "rolling-restart",

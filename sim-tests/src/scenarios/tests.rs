@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::plan_validation::validate_plan;
+use crate::internal::plan_validation::validate_plan;
 
 #[test]
 fn names_are_unique() {

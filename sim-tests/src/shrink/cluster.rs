@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::PlanShrinker;
-use crate::plan::{NodeId, Plan, SessionId};
-use crate::plan_validation::renumber_fault_targets;
+use crate::internal::plan::{NodeId, Plan, SessionId};
+use crate::internal::plan_validation::renumber_fault_targets;
 
 pub(super) fn shrink_cluster(shrinker: &mut PlanShrinker<'_>) {
     // Go from last to first, so that a removal does not renumber the entries that are still to be tried.

@@ -1,7 +1,7 @@
 //! Shrinks a plan by removing faults and operations.
 
 use super::PlanShrinker;
-use crate::plan::Plan;
+use crate::internal::plan::Plan;
 
 pub(super) fn remove_faults_and_operations(shrinker: &mut PlanShrinker<'_>) {
     remove_unneeded_elements(shrinker, |plan| &mut plan.faults);

@@ -9,7 +9,7 @@ mod faults_and_operations;
 mod settings;
 mod times;
 
-use crate::plan::Plan;
+use crate::internal::plan::Plan;
 
 /// The ID of an invariant, such as `I6`.
 pub type InvariantId = String;

@@ -1,7 +1,7 @@
 //! Shrinks a plan by simplifying one setting at a time. The settings that remain are relevant to the failure.
 
 use super::PlanShrinker;
-use crate::plan::{
+use crate::internal::plan::{
     CausalTokenChoice, Consistency, Durability, PLAN_VERSION_WITHOUT_ADMISSION, Plan, PlannedOperation,
     has_admission_workload,
 };

@@ -1,7 +1,7 @@
 use super::*;
-use crate::plan::{Action, Fault, FaultClass, SimulationDetailLevel};
-use crate::plan_validation::validate_plan;
-use crate::scenarios;
+use crate::internal::plan::{Action, Fault, FaultClass, SimulationDetailLevel};
+use crate::internal::plan_validation::validate_plan;
+use crate::internal::scenarios;
 
 /// Returns a plan with many faults and operations, few of which are needed for the fake failure.
 fn large_plan() -> Plan {

@@ -1,7 +1,7 @@
 //! Shrinks a plan by shortening its workload and its faults.
 
 use super::PlanShrinker;
-use crate::plan::Plan;
+use crate::internal::plan::Plan;
 
 /// The shortest duration to which the shrinker reduces a plan's chaos phase, in which clients send requests
 /// and faults are injected.

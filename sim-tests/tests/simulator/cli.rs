@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use sojourn_sim::plan::{PLAN_VERSION, Plan, SimulationDetailLevel, generate_simulation_plan};
+use sojourn_sim::internal::plan::{PLAN_VERSION, Plan, SimulationDetailLevel, generate_simulation_plan};
 
 fn run_simulator(args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_sojourn-sim")).args(args).output().unwrap()
@@ -128,7 +128,7 @@ fn rejects_invalid_drill_with_line_number() {
 fn scenarios_are_listed() {
     let output = run_simulator(&["scenarios"]);
     let listing = String::from_utf8(output.stdout).unwrap();
-    for scenario in sojourn_sim::scenarios::all_scenarios() {
+    for scenario in sojourn_sim::internal::scenarios::all_scenarios() {
         assert!(listing.contains(scenario.name) && listing.contains(scenario.description), "{listing}");
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use sojourn_sim::plan::{SimulationDetailLevel, generate_simulation_plan};
+use sojourn_sim::internal::plan::{SimulationDetailLevel, generate_simulation_plan};
 
 const SEEDS: [u64; 3] = [1, 2, 3];
 
@@ -37,7 +37,7 @@ fn a_seed_gives_the_same_trace_in_fresh_processes_at_the_full_level() {
 #[test]
 fn concurrent_and_sequential_runs_have_same_trace() {
     let hash = |seed| {
-        sojourn_sim::run(&generate_simulation_plan(seed, SimulationDetailLevel::FullStack), false)
+        sojourn_sim::internal::run(&generate_simulation_plan(seed, SimulationDetailLevel::FullStack), false)
             .unwrap()
             .trace_hash
     };

@@ -27,7 +27,7 @@ fn no_manifest_enables_injected_bugs() {
 #[test]
 fn every_injected_bug_has_a_recorded_plan() {
     // This build has no `InjectedBug`, so take the names from the rows of its table: `Variant "name" "description",`.
-    let rows = include_str!("../../../node/model/src/injected_bugs.rs")
+    let rows = include_str!("../../../node/model/src/bug_injection.rs")
         .lines()
         .filter(|line| line.ends_with(".\","));
     let mut bugs: Vec<&str> = rows.map(|row| row.split('"').nth(1).unwrap()).collect();
@@ -35,6 +35,6 @@ fn every_injected_bug_has_a_recorded_plan() {
     let plans: toml::Table = include_str!("../../detecting-plans.toml").parse().unwrap();
     assert_eq!(plans.keys().collect::<Vec<_>>(), bugs);
     for scenario in plans.values().filter_map(|plan| plan.get("scenario")) {
-        sojourn_sim::scenarios::find_scenario(scenario.as_str().unwrap()).unwrap();
+        sojourn_sim::internal::scenarios::find_scenario(scenario.as_str().unwrap()).unwrap();
     }
 }

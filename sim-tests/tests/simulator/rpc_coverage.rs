@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use prost::Message;
-use sojourn_sim::coverage::AdmissionCoverage;
-use sojourn_sim::plan::{Action, LoginRpc, Query, SimulationDetailLevel, generate_simulation_plan};
-use sojourn_sim::record::{RequestResult, RunEvent};
-use sojourn_sim::run;
+use sojourn_sim::internal::coverage::AdmissionCoverage;
+use sojourn_sim::internal::plan::{Action, LoginRpc, Query, SimulationDetailLevel, generate_simulation_plan};
+use sojourn_sim::internal::record::{RequestResult, RunEvent};
+use sojourn_sim::internal::run;
 
 const PACKAGES: [&str; 3] = ["session", "directory", "token"];
 const RUNS_MAX: usize = 5;

@@ -38,7 +38,7 @@ def test_binaries_are_stripped_and_run(release, version, tmp_path):
         binary = tmp_path / directory / name
         sections = run("readelf", "--section-headers", "--wide", binary)
         assert ".symtab" not in sections and ".debug_info" not in sections, binary
-        assert run(binary, "--version").strip() == f"{name} {version}"
+        assert run(binary, "--version").startswith(f"{name} {version} (")
 
 
 def test_chart_uses_the_released_image(release, version):

@@ -19,6 +19,7 @@ mod prepare;
 mod redis_rule;
 mod session;
 mod size;
+mod upgrade;
 
 use std::path::PathBuf;
 
@@ -60,10 +61,11 @@ pub(crate) use self::session::{
     SessionArgs, SessionCommand, SessionIdArg, SetAttributesArgs, TouchArgs, UnsetAttributesArgs,
 };
 pub(crate) use self::size::{ClientProtocol, SizeArgs};
+pub(crate) use self::upgrade::UpgradeCommand;
 
 /// The CLI of Sojourn, an active-active, multi-region session store.
 #[derive(Debug, Parser)]
-#[command(name = "sojourn", version, after_help = help::TOP_LEVEL_HELP_FOOTER, propagate_version = true)]
+#[command(name = "sojourn", version = sojourn_node::internal::version_and_commit(), after_help = help::TOP_LEVEL_HELP_FOOTER, propagate_version = true)]
 pub(crate) struct Cli {
     /// Output format.
     #[arg(long, global = true, value_enum, default_value_t = Format::Human)]
@@ -106,6 +108,9 @@ pub(crate) enum Command {
     /// Permanently remove a region.
     #[command(subcommand)]
     Region(RegionCommand),
+    /// Show the progress of an upgrade, or make it permanent.
+    #[command(subcommand)]
+    Upgrade(UpgradeCommand),
     /// Run the Helm chart's jobs and hooks inside a pod.
     #[command(subcommand)]
     Kubernetes(KubernetesCommand),

@@ -4,7 +4,7 @@ use serde_json::{Value as Json, json};
 use sojourn_client::feed_types::{
     Comparison, ExplainResponse, KnownWrite, Liveness, ReplicaState, Verdict, WriteKind,
 };
-use sojourn_forward::json::to_hex;
+use sojourn_forward::internal::json::to_hex;
 use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table, format_byte_size};

@@ -31,4 +31,5 @@ mod signals;
 pub(crate) mod status;
 pub(crate) mod up;
 mod up_table;
+pub(crate) mod upgrade;
 pub(crate) mod watch;

@@ -3,7 +3,7 @@
 use serde_json::json;
 use sojourn_client::LogoutReport;
 use sojourn_client::directory_types::SessionSummary;
-use sojourn_forward::json::to_hex;
+use sojourn_forward::internal::json::to_hex;
 use sojourn_toolkit::cluster::{ClusterLocation, connect_from_args};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;

@@ -2,7 +2,8 @@
 
 use serde_json::json;
 use sojourn_client::cluster_types::{ExcludedNode, GetStatusResponse, InSyncStatus};
-use sojourn_node::fault_label;
+use sojourn_node::internal::describe_build;
+use sojourn_node::internal::fault_label;
 use sojourn_toolkit::cluster::{
     ClusterLocation, DigestComparison, NodeStatusView, compare_digests, fetch_member_views,
 };
@@ -13,7 +14,7 @@ use std::collections::BTreeSet;
 
 use super::members::REQUEST_TIMEOUT;
 use crate::args::StatusArgs;
-use crate::doctor::{Finding, ProblemKind, diagnose_cluster, in_sync_sets};
+use crate::doctor::{Finding, ProblemKind, diagnose_cluster, find_notices, in_sync_sets};
 use crate::time_format::format_duration_ms;
 
 /// Prints the status of every node and any problems found. With `--digests`, also compares the replicas'
@@ -23,18 +24,24 @@ pub(crate) async fn run(target: &ClusterLocation, args: StatusArgs, output: &Out
     output.print_table(&status_table(&views));
     let findings = diagnose_cluster(&views, host::now_unix_ms());
     output.print_line(describe_raft_leader(&views, &findings));
+    output.print_line(describe_builds(&views));
     describe_in_sync_sets(&views).into_iter().for_each(|line| output.print_line(line));
     describe_rebalancing(&views).into_iter().for_each(|line| output.print_line(line));
     for finding in &findings {
         output.print_line(format!("✗ {}", finding.summary_line()));
     }
-    if !findings.is_empty() {
+    let notices = find_notices(&views);
+    for notice in &notices {
+        output.print_line(format!("! {}", notice.summary_line()));
+    }
+    if !findings.is_empty() || !notices.is_empty() {
         output.print_line("Run `sojourn doctor` for effects and remedies.");
     }
     let comparison = args.digests.then(|| compare_digests(&views));
     output.print_json(&json!({
         "nodes": views.iter().map(node_status_to_json).collect::<Vec<_>>(),
         "findings": findings,
+        "notices": notices,
         "digests": comparison.as_ref().map(digest_comparison_to_json),
     }));
     comparison.map_or(Ok(()), |comparison| report_digest_comparison(&comparison, output))
@@ -59,6 +66,12 @@ fn describe_raft_leader(views: &[NodeStatusView], findings: &[Finding]) -> Strin
         return "Raft leader: none".to_owned();
     }
     format!("Raft leader: {}", leaders.join(" or "))
+}
+
+fn describe_builds(views: &[NodeStatusView]) -> String {
+    let statuses = views.iter().flat_map(|view| &view.status);
+    let builds: BTreeSet<String> = statuses.map(|it| describe_build(&it.version, &it.commit)).collect();
+    format!("Version: {}", Vec::from_iter(builds).join(", "))
 }
 
 /// Returns the output line that counts the in-sync nodes of each region that is serving.
@@ -175,6 +188,7 @@ fn node_status_to_json(view: &NodeStatusView) -> serde_json::Value {
         "writes_total": status.writes_total, "replays_total": status.replays_total,
         "cpu_us_total": status.cpu_us_total,
         "wan_sent_bytes_total": status.wan_sent_bytes_total, "version": status.version,
+        "commit": status.commit, "minority": status.minority,
         "clock_offset_ms": status.clock_offset_ms, "peers": peers,
         "in_sync": status.in_sync.as_ref().map(in_sync_to_json),
     })

@@ -13,7 +13,7 @@ use sojourn_toolkit::cluster::{
     REDIS_PASSWORD_VARIABLE, StandaloneNode,
 };
 use sojourn_toolkit::error::CliError;
-use sojourn_toolkit::extra_config;
+use sojourn_toolkit::internal::extra_config;
 use sojourn_toolkit::output::Output;
 
 use super::signals::ShutdownSignals;
@@ -206,7 +206,7 @@ fn curl_command(url: &str, key_file: &Path, ca_file: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
-    use sojourn_node::config::Config;
+    use sojourn_node::config::internal::Settings;
     use sojourn_toolkit::args::shared::ClusterTopologyArgs;
     use sojourn_toolkit::cluster::find_free_base_port;
 
@@ -231,7 +231,7 @@ mod tests {
         for (all_interfaces, host) in [(false, "127.0.0.1:"), (true, "0.0.0.0:")] {
             let dir = tempfile::tempdir().unwrap();
             StandaloneNode::prepare(standalone_spec(dir.path()), all_interfaces, None).unwrap();
-            let config = Config::read(&dir.path().join("config/eu-1.toml")).unwrap();
+            let config = Settings::read(&dir.path().join("config/eu-1.toml")).unwrap();
             for address in [&config.node.listen, &config.redis.listen, &config.api.health_listen] {
                 assert!(address.starts_with(host), "{address}");
             }

@@ -12,6 +12,7 @@ const ITEMS_LISTED_PER_FINDING_MAX: usize = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ProblemKind {
+    ReleaseTooOld,
     RegionUnreachable,
     NetworkPartition,
     NodesUnreachable,
@@ -32,6 +33,8 @@ pub(crate) enum ProblemKind {
     CertificateExpiry,
     NodeWarning,
     MixedVersions,
+    UpgradeNotFinalized,
+    MinorityMayServe,
 }
 
 /// A problem that needs an operator's attention.
@@ -73,8 +76,8 @@ impl Finding {
         format!("{}: {}", self.affected_nodes_or_regions, self.problem)
     }
 
-    pub(super) fn print(&self, output: &Output) {
-        output.print_line(format!("✗ {}", self.summary_line()));
+    pub(crate) fn print(&self, symbol: char, output: &Output) {
+        output.print_line(format!("{symbol} {}", self.summary_line()));
         for (label, text) in [("Effect", &self.user_impact), ("Remedy", &self.remedy)] {
             if !text.is_empty() {
                 output.print_line(format!("  {label}: {text}"));

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use sojourn_client::cluster_types::{InSyncState, InSyncStatus, NodeFault};
-use sojourn_node::fault_label;
+use sojourn_node::internal::fault_label;
 use sojourn_toolkit::cluster::NodeStatusView;
 
 use super::connectivity::ClusterConnectivity;

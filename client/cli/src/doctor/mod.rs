@@ -6,6 +6,7 @@ mod finding;
 mod in_sync;
 mod network;
 mod nodes;
+mod notices;
 mod settings;
 
 use std::time::Duration;
@@ -18,6 +19,8 @@ use sojourn_toolkit::output::Output;
 use self::connectivity::ClusterConnectivity;
 pub(crate) use self::finding::{Finding, ProblemKind};
 pub(crate) use self::in_sync::in_sync_sets;
+pub(crate) use self::nodes::find_rejected_releases;
+pub(crate) use self::notices::{find_notices, upgrade_state};
 
 /// How long a node may take to respond to a status request.
 const NODE_STATUS_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,7 +55,10 @@ pub(crate) async fn run(target: &ClusterLocation, output: &Output) -> Result<(),
     }
     output.print_json(&findings);
     for finding in &findings {
-        finding.print(output);
+        finding.print('✗', output);
+    }
+    for notice in find_notices(&views) {
+        notice.print('!', output);
     }
     match findings.len() {
         0 => {

@@ -111,6 +111,7 @@ pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<F
         }
     }
     findings.extend(find_mixed_versions(views));
+    findings.extend(find_rejected_releases(views));
     findings
 }
 
@@ -178,11 +179,30 @@ fn describe_imminent_certificate_expiry(status: &GetStatusResponse, now_ms: u64)
         .then(|| format!("in {}", format_duration_ms(remaining_ms)))
 }
 
+/// Finds the nodes whose links the upgraded nodes reject. To all other checks, this looks like a network fault.
+pub(crate) fn find_rejected_releases(views: &[NodeStatusView]) -> Option<Finding> {
+    let required = views.iter().flat_map(|view| &view.status).map(|it| it.cluster_data_format).max()?;
+    let rejected = views.iter().filter(|view| view.status.as_ref().is_ok_and(|it| it.data_format < required));
+    let names = format_truncated_list(rejected.map(|view| &view.node.name));
+    (!names.is_empty()).then(|| {
+        Finding::new(
+            ProblemKind::ReleaseTooOld,
+            names,
+            format!("the release cannot read data format {required}"),
+        )
+        .with_user_impact("Upgraded nodes reject its links, and cannot roll back to it.")
+        .with_remedy("Upgrade these nodes now.")
+    })
+}
+
 fn find_mixed_versions(views: &[NodeStatusView]) -> Option<Finding> {
-    // Builds without a numbered release have the same version, but may differ in their data format.
+    // Builds without a numbered release have the same version, but differ in their commit or data format.
     let by_version = group_nodes_by_status_message(views, |status| match status.data_format {
         0 => vec![status.version.clone()],
-        format => vec![format!("{} with data format {format}", status.version)],
+        format => vec![format!(
+            "{} with data format {format}",
+            sojourn_node::internal::describe_build(&status.version, &status.commit)
+        )],
     });
     let versions: Vec<String> = by_version
         .iter()

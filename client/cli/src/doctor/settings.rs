@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use sojourn_client::cluster_types::SettingDifference;
-use sojourn_node::api::deviating_nodes;
+use sojourn_node::api::internal::deviating_nodes;
 use sojourn_toolkit::cluster::NodeStatusView;
 
 use super::finding::{Finding, ProblemKind, format_truncated_list};

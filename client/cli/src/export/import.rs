@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sojourn_client::Client;
 use sojourn_client::export_types::{ExportChunk, ExportedRecord, ImportResponse};
-use sojourn_node::directory::policy::imported::may_end_existing_sessions;
+use sojourn_node::internal::model::imported_policy::may_end_existing_sessions;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 use sojourn_toolkit::progress::ProgressSpinner;

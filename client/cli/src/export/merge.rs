@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use sojourn_client::export_types::{ExportedRecord, ImportResponse};
-use sojourn_node::service::keys::shards::ROOT_LINK_SET;
-use sojourn_node::session::versions::{MergedVersions, Version};
+use sojourn_node::internal::model::versions::{MergedVersions, Version};
+use sojourn_node::internal::service::shards::ROOT_LINK_SET;
 use sojourn_node::session::{DecodeLimits, Session, SessionState};
 use sojourn_node::status::REVOKE_REASON_NAMESPACE_LOGOUT;
 use sojourn_toolkit::error::CliError;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::json;
 use sojourn_node::access::Grants;
-use sojourn_node::config::Config;
+use sojourn_node::config::internal::Settings;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 use toml::{Table, Value};
@@ -86,7 +86,7 @@ fn render_config(
         }
     }
     let text = toml::to_string(&config).map_err(|error| invalid(&error))?;
-    Config::parse(&text).map_err(|error| invalid(&error))?;
+    Settings::parse(&text).map_err(|error| invalid(&error))?;
     Ok(text)
 }
 
@@ -96,7 +96,7 @@ mod tests {
 
     use super::*;
 
-    fn render(change: impl FnOnce(&mut Json), zone: Option<&str>) -> Result<Config, String> {
+    fn render(change: impl FnOnce(&mut Json), zone: Option<&str>) -> Result<Settings, String> {
         let mut shared = json!({
             "node": { "cluster_id": "prod", "region": "eu", "listen": "0.0.0.0:7001", "seeds": ["eu-0:7001"] },
             "keys": { "cluster_key_file": "/keys/cluster.key" },
@@ -105,7 +105,7 @@ mod tests {
         let pod = PodArgs { pod: "eu-4".to_owned(), volume: "/volume".into() };
         let text = render_config(&shared.to_string(), &pod, Path::new("/tls"), zone)
             .map_err(|error| error.to_string())?;
-        Ok(Config::parse(&text).unwrap())
+        Ok(Settings::parse(&text).unwrap())
     }
 
     #[test]

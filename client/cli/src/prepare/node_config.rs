@@ -1,8 +1,8 @@
 //! Generates a node's `sojournd.toml`.
 
-use sojourn_node::config::Config;
+use sojourn_node::config::internal::Settings;
 use sojourn_toolkit::error::CliError;
-use sojourn_toolkit::extra_config;
+use sojourn_toolkit::internal::extra_config;
 
 use super::options::NodeOptions;
 use super::{ClusterSpec, NodeSpec};
@@ -18,7 +18,7 @@ pub(super) fn render_node_config(
     let mut config = text.parse::<toml::Table>().map_err(|error| CliError::Other(error.to_string()))?;
     extra_config::merge(&mut config, extra);
     let text = config.to_string();
-    Config::parse(&text).map_err(|error| {
+    Settings::parse(&text).map_err(|error| {
         CliError::Usage(format!(
             "with --extra-config, the configuration of {} is invalid: {error}",
             node.name

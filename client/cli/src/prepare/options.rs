@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use sojourn_net::{check_address, split_address};
 use sojourn_toolkit::error::CliError;
-use sojourn_toolkit::extra_config;
+use sojourn_toolkit::internal::extra_config;
 
 use crate::args::PrepareClusterFilesArgs;
 

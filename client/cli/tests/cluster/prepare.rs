@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
-use sojourn_node::config::Config;
+use sojourn_node::config::internal::Settings;
 use sojourn_node::env::Environment;
 use sojourn_node::security::NodeTls;
 use sojourn_toolkit::api_keys;
@@ -36,10 +36,10 @@ impl Workstation {
     }
 
     /// Parses a node's configuration, with its paths changed to the generated files.
-    fn config(&self, node: &str) -> Config {
+    fn config(&self, node: &str) -> Settings {
         let dir = self.path(&format!("nodes/{node}"));
         let text = self.read(&format!("nodes/{node}/sojournd.toml"));
-        Config::parse(&text.replace("/etc/sojourn", dir.to_str().unwrap())).unwrap()
+        Settings::parse(&text.replace("/etc/sojourn", dir.to_str().unwrap())).unwrap()
     }
 
     fn certificate_covers(&self, node: &str, host: &str) -> bool {
@@ -59,7 +59,7 @@ fn new_cluster_serves_redis_with_tls_and_one_password() {
     for (node, listen) in [("a", "0.0.0.0:6379"), ("b", "[::]:6379"), ("c", "0.0.0.0:6379")] {
         let redis = workstation.config(node).redis;
         assert_eq!((redis.listen.as_str(), redis.tls, redis.allow_plaintext), (listen, true, false));
-        assert_eq!(fs::read_to_string(redis.password_file).unwrap(), password);
+        assert_eq!(fs::read_to_string(&redis.password_file).unwrap(), password);
     }
 }
 
@@ -81,7 +81,7 @@ fn nodes_on_one_host_get_different_redis_ports() {
     let workstation = Workstation::new();
     workstation.prepare("eu/a=127.0.0.1:7001 eu/b=localhost:6380 eu/c=other.example");
     workstation.prepare("eu/d=127.0.0.1:7004");
-    let listen = ["a", "b", "c", "d"].map(|node| workstation.config(node).redis.listen);
+    let listen = ["a", "b", "c", "d"].map(|node| workstation.config(node).redis.released.listen);
     assert_eq!(listen, ["0.0.0.0:6379", "0.0.0.0:6381", "0.0.0.0:6379", "0.0.0.0:6382"]);
 }
 
@@ -93,7 +93,7 @@ fn added_nodes_inherit_the_options_of_their_cluster() {
     workstation.prepare("eu/c=c");
     assert_eq!(workstation.config("b").redis.listen, "");
     assert!(!workstation.path("nodes/b/redis-password").exists());
-    let Config { redis, api, .. } = workstation.config("c");
+    let Settings { redis, api, .. } = workstation.config("c");
     assert_eq!((redis.listen.as_str(), redis.tls, redis.allow_plaintext), ("[::]:7000", false, true));
     assert_eq!(api.health_listen, "0.0.0.0:9000");
 }
@@ -163,7 +163,7 @@ fn http_port_is_added_only_on_request() {
     let original = workstation.read("nodes/a/sojournd.toml");
     workstation.prepare("--http-listen 0.0.0.0:8443");
     assert_eq!(workstation.read("nodes/a/sojournd.toml"), original);
-    let extended = Config::parse(&(original + &workstation.read("nodes/a/http.toml"))).unwrap();
+    let extended = Settings::parse(&(original + &workstation.read("nodes/a/http.toml"))).unwrap();
     assert_eq!(extended.http.listen, "0.0.0.0:8443");
     assert_eq!(workstation.try_prepare("--http-listen 0.0.0.0:9443").status.code(), Some(2));
     workstation.prepare("eu/c=c");
@@ -195,9 +195,9 @@ fn extra_config_is_validated_and_inherited() {
     fs::write(&file, format!("{settings}cookie = 'sid'\n")).unwrap();
     workstation.prepare(&arguments);
     workstation.prepare("eu/b=b");
-    let Config { api, http, .. } = workstation.config("b");
+    let Settings { api, http, .. } = workstation.config("b");
     assert_eq!((api.token_issuer.as_str(), api.health_listen.as_str()), ("issuer", "127.0.0.1:7081"));
-    assert_eq!(http.gateways[0].cookie, "sid");
+    assert_eq!(http.gateway[0].cookie, "sid");
 }
 
 #[test]

@@ -47,7 +47,11 @@ async fn try_all_rpcs(channel: &Channel, cluster: &Cluster, replica_id: u32, to:
     let hello = Hello { caller: Some(caller), ..Hello::default() };
     let hello = futures::stream::iter([Frame { kind: Some(Kind::Hello(hello)), ..Frame::default() }]);
     let idle_stream = futures::stream::pending::<sojourn_proto::session::v1::PipelineRequest>;
-    let propose = ProposeRequest { cluster_id: cluster_id.clone(), change: b"{}".as_slice().into() };
+    let propose = ProposeRequest {
+        data_format: sojourn_node::store::keys::DISK_FORMAT_VERSION,
+        cluster_id: cluster_id.clone(),
+        change: b"{}".as_slice().into(),
+    };
     let settings = async {
         let response =
             SettingsServiceClient::new(channel.clone()).watch_settings(WatchSettingsRequest {}).await?;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use rand::Rng;
 use serde::Serialize;
-use sojourn_node::config::{Config, ExtendedConfig};
+use sojourn_node::config::internal::Settings;
 
 use super::state::{ClusterState, NodeEntry};
 use crate::api_keys::{self, LOCAL_KEYS_FILE_NAME};
@@ -157,7 +157,7 @@ impl LocalClusterSpec {
 
     /// Returns the URL of that port, as the configuration of a node that has started determines it.
     pub fn api_url(&self, node: &NodeEntry) -> Option<String> {
-        let uses_tls = Config::read(&self.node_config_file(node)).ok()?.http.uses_tls();
+        let uses_tls = Settings::read(&self.node_config_file(node)).ok()?.http.uses_tls();
         Some(format!("{}://{}", if uses_tls { "https" } else { "http" }, self.api_address(node)?))
     }
 
@@ -172,7 +172,7 @@ impl LocalClusterSpec {
 
     /// Returns the URL of that port, as the configuration of a node that has started determines it.
     pub fn operations_url(&self, node: &NodeEntry) -> Option<String> {
-        let uses_tls = ExtendedConfig::read(&self.node_config_file(node)).ok()?.extensions.api.uses_tls();
+        let uses_tls = Settings::read(&self.node_config_file(node)).ok()?.api.uses_tls();
         Some(format!("{}://{}", if uses_tls { "https" } else { "http" }, self.http_address(node)?))
     }
 
@@ -536,7 +536,7 @@ mod tests {
         let link = BTreeMap::from([("eu-1".to_owned(), "127.0.0.1:9999".to_owned())]);
         let routes = BTreeMap::from([("eu".to_owned(), link)]);
         let path = plan.write_node_config(&plan.cluster_state.nodes[1], &routes).unwrap();
-        let config = Config::read(&path).unwrap();
+        let config = Settings::read(&path).unwrap();
         assert_eq!(config.node.name, "us-1");
         assert!(config.audit.file.as_os_str().is_empty());
     }
@@ -549,7 +549,7 @@ mod tests {
         plan.has_access_control = true;
         plan.create_files().unwrap();
         let path = plan.write_node_config(&plan.cluster_state.nodes[0], &PeerProxyAddresses::new()).unwrap();
-        let config = Config::read(&path).unwrap();
+        let config = Settings::read(&path).unwrap();
         assert!(!config.audit.file.as_os_str().is_empty());
         let grants = fs::read_to_string(&config.access.grants_file).unwrap();
         let grants = sojourn_node::access::Grants::parse(&grants).unwrap();

@@ -10,7 +10,7 @@ mod server_certificate;
 pub mod tls;
 mod tls_error;
 mod tls_material;
-mod trust;
+pub(crate) mod trust;
 
 pub use self::tls_error::TlsError;
 pub use fingerprint::KeyFingerprint;
@@ -20,8 +20,6 @@ pub use keys::ClusterKey;
 pub use password::{PasswordFile, PasswordStore, extract_password};
 pub use server_certificate::ServerCertificate;
 pub use tls::{CERTIFICATE_EXPIRY_WARNING_DAYS, NodeTls, TlsFiles};
-#[doc(hidden)]
-pub use trust::TrustSummary;
 
 #[doc(hidden)]
 pub use crate::compat::security::*;

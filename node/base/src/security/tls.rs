@@ -10,9 +10,9 @@ use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use serde::{Deserialize, Serialize};
+use sojourn_files::internal::trust::TrustStore;
 use sojourn_files::pem::{self, PemError};
 use sojourn_files::text;
-use sojourn_files::trust::TrustStore;
 use tokio::sync::watch;
 
 use super::identity::PeerIdentity;

@@ -8,7 +8,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::sign::SingleCertAndKey;
 use rustls::time_provider::TimeProvider;
 use rustls::{ClientConfig, ServerConfig};
-use sojourn_files::trust::TrustStore;
+use sojourn_files::internal::trust::TrustStore;
 
 use super::tls_error::{TlsError, unusable_files_error};
 use super::trust::{CrlClientVerifier, crypto_provider};

@@ -8,11 +8,10 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
-use sojourn_files::trust::TrustStore;
+use sojourn_files::internal::trust::TrustStore;
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
-/// Unstable. What a node's CA and CRL files mean, regardless of their order, comments and dates.
-#[doc(hidden)]
+/// What a node's CA and CRL files mean, regardless of their order, comments and dates.
 #[derive(Debug)]
 pub struct TrustSummary {
     /// The subject, public key and name constraints of each CA. Renewing a CA's certificate changes none of them.

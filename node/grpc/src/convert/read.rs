@@ -5,7 +5,7 @@ use sojourn_model::session::Key;
 use sojourn_proto::session::v1 as pb;
 use sojourn_replication::RegionWriteReplicationStatus;
 use sojourn_service::coordinator::{LiveSession, ReadResult, RegionStaleness, RevocationReceipt};
-use sojourn_service::service::encode_session;
+use sojourn_service::internal::encode_session;
 
 /// Encodes a valid session as protobuf. Sets its `feed_key`, which identifies the session in the change feed,
 /// to `key`.

@@ -5,8 +5,9 @@ use bytes::Bytes;
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
+use sojourn_service::internal::IdOptions;
+use sojourn_service::service::RequestSource;
 use sojourn_service::service::forward::{decode, encode};
-use sojourn_service::service::{IdOptions, RequestSource};
 
 use super::{DecodedRequest, decode_request, encode_reply, take_method_and_namespace};
 

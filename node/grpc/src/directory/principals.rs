@@ -59,7 +59,7 @@ impl RequestHandler {
         let options = convert::decode_write_options(request.options)?;
         let wait = convert::decode_revocation_wait_options(request.wait);
         let outcome =
-            self.coordinator.log_out_principal(principal_name, kept, options, wait, deadline).await?;
+            self.coordinator.end_sessions_of_principal(principal_name, kept, options, wait, deadline).await?;
         let mut response = pb::EndAllSessionsResponse {
             replica_id: self.replica_id(),
             receipt: Some(convert::encode_revocation_receipt(outcome.receipt)),

@@ -3,7 +3,7 @@
 use sojourn_membership::Membership;
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::cluster::v1::{ExcludedNode, InSyncState};
-use sojourn_service::readiness::fault_label;
+use sojourn_service::internal::readiness::fault_label;
 
 use super::page::MetricsPage;
 use super::{Metrics, bool_to_f64, count_to_f64};

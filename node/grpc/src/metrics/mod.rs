@@ -339,6 +339,16 @@ impl Metrics {
         let handler = &self.handler;
         let local_id = self.handler.coordinator.router.local_replica();
         let version = ("version", env!("CARGO_PKG_VERSION").to_owned());
+        page.add_labeled_gauge(
+            "sojourn_build_info",
+            "Always 1; the labels give the version and commit of the node's binary",
+            vec![(vec![version.clone(), ("commit", sojourn_base::internal::commit().to_owned())], 1.0)],
+        );
+        page.add_gauge(
+            "sojourn_upgrade_finalized",
+            "1 if the cluster writes the data format of this node's release, otherwise 0",
+            bool_to_f64(handler.cluster_record.borrow().is_finalized()),
+        );
         let info = membership.nodes.get(&local_id).map(|node| {
             (vec![("node", node.name.clone()), ("node_region", node.region.clone()), version], 1.0)
         });

@@ -18,15 +18,13 @@ use sojourn_proto::replication::v1::{WatchSettingsRequest, WatchSettingsResponse
 use tokio_stream::wrappers::WatchStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 use super::{LocalSettings, SettingsMonitor};
 use crate::handler::RequestHandler;
 
 /// How often the node looks for connected peers to which it has no stream.
 const SUBSCRIBE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long to wait before checking whether a peer that runs an older release has been upgraded.
-const OLD_RELEASE_RETRY_DELAY: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) struct SettingsServiceImpl {
@@ -117,9 +115,6 @@ async fn follow_peer(monitor: &SettingsMonitor, peer: ReplicaId, channel: Channe
                 monitor.digests_by_peer.lock().insert(peer, response.digests);
             }
             monitor.digests_by_peer.lock().remove(&peer);
-        }
-        Err(status) if status.code() == Code::Unimplemented => {
-            tokio::time::sleep(OLD_RELEASE_RETRY_DELAY).await
         }
         Err(error) => sojourn_base::debug!(%peer, %error, "cannot watch a peer's settings"),
     }

@@ -20,8 +20,7 @@ pub(super) use self::exchange::{SettingsServiceImpl, follow_peers};
 /// The length at which a reload error is truncated. A parser's message can quote a value of any size.
 const RELOAD_ERROR_CHARACTERS_MAX: usize = 1_000;
 
-/// Unstable. The security settings that are in effect on this node.
-#[doc(hidden)]
+/// The security settings that are in effect on this node.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct LocalSettings {
     /// The digests on which all nodes should agree, by setting.
@@ -32,8 +31,7 @@ pub struct LocalSettings {
     pub reload_errors: BTreeMap<String, String>,
 }
 
-/// Unstable. What a node knows about its own security settings, and those of its peers.
-#[doc(hidden)]
+/// What a node knows about its own security settings, and those of its peers.
 #[derive(Default)]
 pub struct SettingsMonitor {
     local: watch::Sender<LocalSettings>,
@@ -98,8 +96,7 @@ fn group_by_digest(digests_by_node: BTreeMap<&str, &[u8]>) -> Vec<NodeGroup> {
     groups
 }
 
-/// Unstable. Returns the nodes that lack a setting's most common value, or all nodes if there is a tie.
-#[doc(hidden)]
+/// Returns the nodes that lack a setting's most common value, or all nodes if there is a tie.
 pub fn deviating_nodes(difference: &SettingDifference) -> impl Iterator<Item = &String> {
     let groups = difference.groups.as_slice();
     let has_plurality = matches!(groups, [first, second, ..] if first.nodes.len() > second.nodes.len());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use prost_reflect::{DescriptorError, DescriptorPool, MethodDescriptor};
 use sojourn_base::status::{Failure, Reason};
-use sojourn_grpc::HTTP_PORT_SERVICES;
+use sojourn_grpc::internal::HTTP_PORT_SERVICES;
 use sojourn_proto::FILE_DESCRIPTOR_SET;
 
 use super::json_writer::JsonWriter;

@@ -3,7 +3,7 @@
 
 use http::HeaderMap;
 use http::header::COOKIE;
-use sojourn_config::ExtendedCookieFormat;
+use sojourn_config::internal::CookieEncoding;
 
 /// Appended to the session cookie's name, this gives the name of the cookie with the causal token.
 const CAUSAL_COOKIE_SUFFIX: &str = "-causal";
@@ -19,7 +19,7 @@ pub(super) struct SessionCookies<'a> {
 
 impl<'a> SessionCookies<'a> {
     /// Returns `None` if the cookie `name` is missing, or the application's choice is uncertain.
-    pub(super) fn find(headers: &'a HeaderMap, name: &str, format: ExtendedCookieFormat) -> Option<Self> {
+    pub(super) fn find(headers: &'a HeaderMap, name: &str, format: CookieEncoding) -> Option<Self> {
         let (selected, shadowed) = select(headers, name, format)?;
         let causal = select(headers, &format!("{name}{CAUSAL_COOKIE_SUFFIX}"), format);
         Some(Self { selected, shadowed, causal_token: causal.map(|(token, _)| token) })
@@ -30,14 +30,14 @@ impl<'a> SessionCookies<'a> {
 fn select<'a>(
     headers: &'a HeaderMap,
     name: &str,
-    format: ExtendedCookieFormat,
+    format: CookieEncoding,
 ) -> Option<(&'a [u8], Vec<&'a [u8]>)> {
     let candidates = || pairs(headers).filter(|(found, _)| without_padding(found) == name.as_bytes());
     let ((selected_name, selected), shadowed_max) = match format {
-        ExtendedCookieFormat::Express => (candidates().next()?, SHADOWED_COOKIES_MAX),
-        ExtendedCookieFormat::Django => (candidates().next_back()?, SHADOWED_COOKIES_MAX),
+        CookieEncoding::Express => (candidates().next()?, SHADOWED_COOKIES_MAX),
+        CookieEncoding::Django => (candidates().next_back()?, SHADOWED_COOKIES_MAX),
         // The application's parser is unknown.
-        ExtendedCookieFormat::Plain => (candidates().next()?, 0),
+        CookieEncoding::Plain => (candidates().next()?, 0),
     };
     let others = candidates().map(|(_, value)| value).filter(|value| *value != selected);
     let shadowed: Vec<_> = others.take(shadowed_max + 1).collect();
@@ -69,11 +69,11 @@ fn without_padding(name: &[u8]) -> &[u8] {
 mod tests {
     use http::HeaderValue;
     use proptest::prelude::*;
-    use sojourn_config::ExtendedCookieFormat::{Django, Express, Plain};
+    use sojourn_config::internal::CookieEncoding::{Django, Express, Plain};
 
     use super::*;
 
-    fn find(headers: &[&[u8]], format: ExtendedCookieFormat) -> Option<String> {
+    fn find(headers: &[&[u8]], format: CookieEncoding) -> Option<String> {
         let values = headers.iter().filter_map(|header| HeaderValue::from_bytes(header).ok());
         let headers = values.map(|value| (COOKIE, value)).collect();
         SessionCookies::find(&headers, "sid", format)

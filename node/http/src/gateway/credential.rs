@@ -4,9 +4,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
-use sojourn_config::ExtendedCookieFormat;
+use sojourn_config::internal::CookieEncoding;
 use sojourn_service::coordinator::CausalToken;
-use sojourn_service::service::{django_session_id, is_well_formed_session_id};
+use sojourn_service::internal::django_session_id;
+use sojourn_service::service::is_well_formed_session_id;
 
 pub(super) struct Credential {
     pub(super) session_id: String,
@@ -21,24 +22,24 @@ impl Credential {
 
 /// Returns what `value` can mean, most likely first. Only the plain format has several meanings (at most four),
 /// because an adopted ID may itself contain dots and percent signs.
-pub(super) fn decode(value: &[u8], format: ExtendedCookieFormat) -> Vec<Credential> {
+pub(super) fn decode(value: &[u8], format: CookieEncoding) -> Vec<Credential> {
     let Ok(value) = std::str::from_utf8(value) else { return Vec::new() };
     let unescaped = percent_decode_str(value).decode_utf8_lossy();
     let mut credentials = Vec::new();
     match format {
-        ExtendedCookieFormat::Plain => {
+        CookieEncoding::Plain => {
             credentials.extend(decode_plain(&unescaped));
             if unescaped != value {
                 credentials.extend(decode_plain(value));
             }
         }
-        ExtendedCookieFormat::Express => {
+        CookieEncoding::Express => {
             let signed = unescaped.strip_prefix("s:").and_then(|signed| signed.rsplit_once('.'));
             credentials.extend(signed.map(|(id, _)| Credential::new(id)));
         }
         // Django resolves backslash escapes, and would arrive at another ID.
-        ExtendedCookieFormat::Django if value.contains('\\') => {}
-        ExtendedCookieFormat::Django => credentials.push(Credential::new(&django_session_id(value))),
+        CookieEncoding::Django if value.contains('\\') => {}
+        CookieEncoding::Django => credentials.push(Credential::new(&django_session_id(value))),
     }
     credentials.retain(|credential| is_well_formed_session_id(&credential.session_id));
     credentials
@@ -62,7 +63,7 @@ fn decode_plain(value: &str) -> Vec<Credential> {
 mod tests {
     use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
     use proptest::prelude::*;
-    use sojourn_config::ExtendedCookieFormat::{Django, Express, Plain};
+    use sojourn_config::internal::CookieEncoding::{Django, Express, Plain};
 
     use super::*;
 

@@ -12,7 +12,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::json;
 use sojourn_base::rate_limiter::RateLimiter;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_config::{ExtendedCookieFormat, GatewayConfig};
+use sojourn_config::internal::GatewaySettings;
 use sojourn_grpc::AdmittedSession;
 use sojourn_service::service::RequestPermit;
 
@@ -28,18 +28,13 @@ const ESCAPED_IN_HEADERS: &AsciiSet = &CONTROLS.add(b'%').add(b',').add(b' ');
 
 /// One `[[http.gateway]]` entry.
 pub(crate) struct Gateway {
-    config: GatewayConfig,
-    pub(crate) cookie_format: ExtendedCookieFormat,
+    config: GatewaySettings,
     failure_log_limiter: RateLimiter,
 }
 
 impl Gateway {
-    pub(crate) fn new(config: &GatewayConfig) -> Self {
-        Self {
-            config: config.clone(),
-            cookie_format: config.cookie_format.into(),
-            failure_log_limiter: RateLimiter::default(),
-        }
+    pub(crate) fn new(config: &GatewaySettings) -> Self {
+        Self { config: config.clone(), failure_log_limiter: RateLimiter::default() }
     }
 }
 
@@ -74,7 +69,7 @@ impl HttpServer {
     ) -> Result<AdmittedSession, Failure> {
         let client = self.authenticate(connection, headers.get(API_KEY_HEADER).map(HeaderValue::as_bytes))?;
         let permit = self.operations.acquire_gateway_permit(&client.caller, &gateway.config)?;
-        let cookies = SessionCookies::find(headers, &gateway.config.cookie, gateway.cookie_format)
+        let cookies = SessionCookies::find(headers, &gateway.config.cookie, gateway.config.cookie_format)
             .ok_or_else(Failure::not_found)?;
         let causal_token = cookies.causal_token.and_then(credential::decode_causal_token);
         let session = self.check_cookie(&permit, gateway, cookies.selected, causal_token).await?;
@@ -99,7 +94,7 @@ impl HttpServer {
         causal_token: Option<Bytes>,
     ) -> Result<AdmittedSession, Failure> {
         let mut first_miss = None;
-        for credential in credential::decode(value, gateway.cookie_format) {
+        for credential in credential::decode(value, gateway.config.cookie_format) {
             let token = causal_token.clone().or(credential.causal_token).unwrap_or_default();
             match self.operations.check_session(permit, &gateway.config, &credential.session_id, token).await
             {

@@ -94,8 +94,9 @@ impl<'a> UnverifiedToken<'a> {
             && is_public_signing_key(key)
             && key_info.key_algorithm.is_none_or(|allowed| allowed.to_string().parse() == Ok(algorithm))
             && (self.key_id.is_none() || key_info.key_id.is_none() || self.key_id == key_info.key_id)
-            && DecodingKey::from_jwk(key)
-                .is_ok_and(|key| sojourn_jwt::verify(self.signature, self.signed_part, &key, algorithm))
+            && DecodingKey::from_jwk(key).is_ok_and(|key| {
+                sojourn_jwt::internal::verify(self.signature, self.signed_part, &key, algorithm)
+            })
     }
 
     /// Checks that the claims make this a current logout token for the configured client. Also returns its `iat`.

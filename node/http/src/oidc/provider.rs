@@ -19,7 +19,7 @@ use super::keys::ProviderKeys;
 use super::limits::HostLimits;
 use super::logout_token::{UnverifiedToken, invalid_token};
 use super::reporter::Reporter;
-use crate::server::HttpServerDependencies;
+use crate::server::HttpServerInputs;
 
 /// How long the response waits for a pending token's outcome.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -52,7 +52,7 @@ impl Provider {
     pub(crate) fn new(
         client: ProviderClient,
         operations: Arc<HttpOperations>,
-        parts: &HttpServerDependencies<'_>,
+        parts: &HttpServerInputs<'_>,
     ) -> Self {
         let statuses = parts.grpc_api.request_service().oidc_providers().clone();
         let reporter = Reporter::new(client.config.name.clone(), statuses, parts.env.clock.clone());

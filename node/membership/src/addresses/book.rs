@@ -132,11 +132,6 @@ impl AddressBook {
         announced.filter_map(|(replica, announced)| Some((*replica, announced.key?))).collect()
     }
 
-    /// Returns whether the node has announced that it supports availability zones.
-    pub(crate) fn supports_zones(&self, replica: ReplicaId) -> bool {
-        self.announcements.get(&replica).is_some_and(|announcement| announcement.supports_zones)
-    }
-
     /// Returns the version number of this node's own entry in the address book, or 0 if there is no such
     /// entry.
     pub(crate) fn local_address_entry_version(&self) -> u64 {

@@ -6,10 +6,12 @@ use sojourn_base::transport::{ExpectedPeerIdentity, PeerChannels};
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::membership::v1::membership_service_client::MembershipServiceClient;
 use sojourn_proto::membership::v1::{JoinRequest, ProposeRequest, RaftRequest};
+use sojourn_storage::internal::save_cluster_record;
 use tonic::Code;
 use tonic::transport::Channel;
 
 use super::harness::{TestChannels, TestNetwork, TestNode};
+use crate::internal::ClusterRecord;
 use crate::{ChangeRejection, MembershipChange, NodeState, disk};
 
 fn node_identity(name: &str, region: &str) -> PeerIdentity {
@@ -37,6 +39,7 @@ fn join_request(name: &str, region: &str) -> JoinRequest {
         weight: 1,
         zone: String::new(),
         supports_zones: true,
+        data_format: 13,
         store_id: vec![9; 16].into(),
         ..JoinRequest::default()
     }
@@ -67,8 +70,11 @@ async fn rejects_join_that_does_not_match_certificate() {
 async fn rejects_proposal_from_non_member() {
     let machine = start_single_node().await;
     let change = MembershipChange::SetState { replica: ReplicaId(1), state: NodeState::Draining };
-    let request =
-        ProposeRequest { cluster_id: "dev".to_owned(), change: disk::encode_json(&change).unwrap().into() };
+    let request = ProposeRequest {
+        data_format: 13,
+        cluster_id: "dev".to_owned(),
+        change: disk::encode_json(&change).unwrap().into(),
+    };
     let refused = client_as(&machine, node_identity("eu-2", "eu")).propose(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
 }
@@ -174,8 +180,11 @@ async fn rejects_removed_node_under_any_replica_id() {
     }
     let later = removed.vote(call(2, 1 << 50)).await.unwrap_err();
     assert_eq!(later.code(), Code::Unavailable, "a term that may follow a recovery must return Unavailable");
-    let request =
-        ProposeRequest { cluster_id: "dev".to_owned(), change: disk::encode_json(&remove).unwrap().into() };
+    let request = ProposeRequest {
+        data_format: 13,
+        cluster_id: "dev".to_owned(),
+        change: disk::encode_json(&remove).unwrap().into(),
+    };
     let refused = removed.propose(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
     // The removed node may join again, but only with a new data directory.
@@ -185,9 +194,35 @@ async fn rejects_removed_node_under_any_replica_id() {
 }
 
 #[tokio::test]
-async fn release_without_zone_support_cannot_join() {
+async fn previous_release_cannot_join_a_new_cluster() {
     let machine = start_single_node().await;
-    let request = JoinRequest { supports_zones: false, ..join_request("eu-2", "eu") };
+    let request = JoinRequest { data_format: 12, ..join_request("eu-2", "eu") };
     let rejection = client_as(&machine, node_identity("eu-2", "eu")).join(request).await.unwrap_err();
-    assert!(rejection.message().contains("needs release 08c6f67b or later"), "{rejection}");
+    assert!(rejection.message().contains("uses data format 13"), "{rejection}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_member_is_stopped_only_once_finalized_and_may_relay_for_others() {
+    for cluster_format in [12, 13] {
+        let mut machine = start_with_second_member().await;
+        machine.stop().await;
+        let record = ClusterRecord { required_format: 13, cluster_format, minority: None };
+        save_cluster_record(&machine.disk.open(), disk::encode_json(&record).unwrap(), 13).unwrap();
+        machine.start().await.unwrap();
+        let mut old_member = client_as(&machine, node_identity("eu-2", "eu"));
+        let joined = old_member.join(JoinRequest { data_format: 12, ..join_request("eu-2", "eu") }).await;
+        let is_rejected = |status: tonic::Status| status.message().contains("must be upgraded");
+        assert_eq!(joined.is_err_and(is_rejected), cluster_format == 13);
+        for node in machine.membership().current_membership().nodes.values() {
+            let candidate = serde_json::from_value(serde_json::to_value(node).unwrap()).unwrap();
+            let change = disk::encode_json(&MembershipChange::Join(candidate)).unwrap().into();
+            let proposed = old_member
+                .propose(ProposeRequest { cluster_id: "dev".to_owned(), change, data_format: 0 })
+                .await;
+            assert_eq!(proposed.is_err_and(is_rejected), cluster_format == 13 && node.name == "eu-2");
+        }
+        let request =
+            JoinRequest { data_format: 12, store_id: vec![7; 16].into(), ..join_request("eu-3", "eu") };
+        assert!(client_as(&machine, node_identity("eu-3", "eu")).join(request).await.is_err_and(is_rejected));
+    }
 }

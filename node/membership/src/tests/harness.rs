@@ -168,6 +168,7 @@ pub(super) fn test_fingerprint(byte: u8) -> KeyFingerprint {
 pub(super) struct TestNode {
     pub(super) local_node: LocalNode,
     pub(super) config: MembershipConfig,
+    pub(super) minority: Option<internal::MinorityPolicy>,
     pub(super) disk: SimDisk,
     pub(super) network: Arc<TestNetwork>,
     pub(super) rng_seed: u64,
@@ -194,7 +195,15 @@ impl TestNode {
         let rng_seed = *machines * 1000;
         drop(machines);
         let config = MembershipConfig { partition_count: 16, ..MembershipConfig::default() };
-        Self { local_node, config, disk: SimDisk::new(), network: network.clone(), rng_seed, running: None }
+        Self {
+            local_node,
+            config,
+            minority: None,
+            disk: SimDisk::new(),
+            network: network.clone(),
+            rng_seed,
+            running: None,
+        }
     }
 
     /// Serves `routes` at this node's address, replacing any previous listener. Returns a token that stops
@@ -240,9 +249,10 @@ impl TestNode {
         let store = Arc::new(self.disk.open());
         let local = self.local_node.clone();
         let config = self.config.clone();
-        MembershipHandle::start(
+        internal::start_membership_service(
             local,
             config,
+            self.minority,
             store,
             test_environment(self.rng_seed),
             Arc::new(channels),

@@ -5,6 +5,7 @@ mod authentication;
 mod bootstrap;
 mod cluster;
 mod cluster_key;
+mod cluster_record;
 mod harness;
 mod recovery;
 mod removal;

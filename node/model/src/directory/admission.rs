@@ -1,4 +1,4 @@
-//! Unstable. The rule for every session that comes from outside the cluster: it has seen no logout, unless it proves
+//! The rule for every session that comes from outside the cluster: it has seen no logout, unless it proves
 //! otherwise.
 //!
 //! What a session proves is stored in its record, so the ordinary validity check applies the rule, also to a logout that

@@ -1,4 +1,4 @@
-//! Unstable. The record with the times of a cluster's last backups. It has only attributes, so older nodes replicate it too.
+//! The record with the times of a cluster's last backups. It has only attributes, so older nodes replicate it too.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 

@@ -1,4 +1,4 @@
-//! Unstable. A principal's recent logins, including those whose sessions have ended.
+//! A principal's recent logins, including those whose sessions have ended.
 //!
 //! A session list keeps each removed entry as a CRDT tombstone, so the history needs no extra writes.
 //!

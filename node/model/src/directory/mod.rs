@@ -5,20 +5,16 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-#[doc(hidden)]
-pub mod admission;
+pub(crate) mod admission;
 #[doc(hidden)]
 pub mod decision;
 #[doc(hidden)]
 pub mod end_marker;
 pub mod ends;
 pub mod entry;
-#[doc(hidden)]
-pub mod erasure;
-#[doc(hidden)]
-pub mod last_backup;
-#[doc(hidden)]
-pub mod login_history;
+pub(crate) mod erasure;
+pub(crate) mod last_backup;
+pub(crate) mod login_history;
 pub mod period;
 pub mod policy;
 pub mod principal;

@@ -1,4 +1,4 @@
-//! Unstable. Keeps a Redis key's content when another region starts a new generation without having seen it.
+//! Keeps a Redis key's content when another region starts a new generation without having seen it.
 //!
 //! A region starts a generation when it writes a key that it considers expired or does not know. In a merge, that
 //! replaces a copy that is still live elsewhere. The replicas of that copy then *carry it over*: they write it to the

@@ -1,4 +1,4 @@
-//! Unstable. Keeps a region's acknowledged Redis writes when an evicted owner returns with a delete that only it had.
+//! Keeps a region's acknowledged Redis writes when an evicted owner returns with a delete that only it had.
 //!
 //! Nobody has acknowledged that delete, but in a merge it would win over every later write, such as the next holder's
 //! lock. The replicas therefore write their copies into the generation after it. They attribute that generation to the
@@ -16,7 +16,9 @@ pub(super) const NO_LOGOUT_RULE_CODE: u8 = 1;
 /// A region that serves with a majority. Its members have every delete that it has acknowledged.
 #[derive(Debug, Default)]
 pub struct ServingMajority {
+    /// The nodes of the in-sync set.
     pub members: BTreeSet<ReplicaId>,
+    /// The region's other nodes.
     pub evicted: BTreeMap<ReplicaId, Eviction>,
 }
 

@@ -7,8 +7,7 @@
 pub mod auth;
 pub mod birth;
 pub mod body;
-#[doc(hidden)]
-pub mod carry_over;
+pub(crate) mod carry_over;
 pub mod codec;
 pub mod counter;
 pub mod dot;
@@ -20,8 +19,7 @@ pub mod hlc;
 #[doc(hidden)]
 pub mod identity;
 pub mod key;
-#[doc(hidden)]
-pub mod late_delete;
+pub(crate) mod late_delete;
 #[cfg(test)]
 mod laws;
 pub mod limits;
@@ -30,8 +28,7 @@ pub mod owner;
 pub mod presence;
 #[doc(hidden)]
 pub mod pruning;
-#[doc(hidden)]
-pub mod redating;
+pub(crate) mod redating;
 pub mod register;
 pub mod rename;
 pub mod replays;
@@ -43,12 +40,10 @@ pub mod rotation;
 pub mod secret;
 pub mod stamp;
 pub mod state;
-#[doc(hidden)]
-pub mod ttl_refresh;
+pub(crate) mod ttl_refresh;
 pub mod value;
 pub mod varint;
-#[doc(hidden)]
-pub mod versions;
+pub(crate) mod versions;
 pub mod view;
 mod view_metadata;
 

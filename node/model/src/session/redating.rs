@@ -1,4 +1,4 @@
-//! Unstable. Moves the times that a fast clock has put into a record back to the present.
+//! Moves the times that a fast clock has put into a record back to the present.
 //!
 //! The true time of such a write is unknown, so each time gets the bound that cannot undo a logout. Creations, logins
 //! and values become as old as they can be. Deletes, ID rotations and the last use become as recent as they can be.

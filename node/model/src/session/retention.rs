@@ -27,14 +27,6 @@ pub fn has_unlimited_lifetime(created_ms: u64, absolute_deadline_ms: u64) -> boo
     absolute_deadline_ms.saturating_sub(created_ms).abs_diff(UNLIMITED_TIMEOUT_MS) < UNLIMITED_TIMEOUT_MS / 2
 }
 
-/// Unstable. Returns whether a disk that was last used at `used_ms` is older than the retention period. A new disk has
-/// the time 0.
-#[doc(hidden)]
-#[must_use]
-pub fn is_older_than_retention(used_ms: u64, now_ms: u64) -> bool {
-    used_ms > 0 && now_ms.saturating_sub(used_ms) > RETENTION_AFTER_LAST_USE_MS
-}
-
 impl SessionLimits {
     /// Returns whether these limits allow sessions that have no absolute timeout. That requires a maximum
     /// idle timeout of at most 90 days (`RETENTION_AFTER_LAST_USE_MS`), and a maximum absolute timeout of at least 90

@@ -1,4 +1,4 @@
-//! Unstable. Decides which TTL refreshes of a Redis key any replica may apply, and replicate lazily.
+//! Decides which TTL refreshes of a Redis key any replica may apply, and replicate lazily.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 

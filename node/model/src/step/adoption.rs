@@ -4,7 +4,7 @@
 //! Several replicas can adopt one session, even days apart during a network partition. The write IDs therefore depend
 //! only on the content. All adoptions are then the same write, and a late one cannot undo a change made in between.
 
-use super::{SessionCommandError, StepContext, WriteFormat, create_session};
+use super::{SessionCommandError, StepContext, create_session};
 use crate::command::Create;
 use crate::directory::admission::{CREATOR_OF_UNKNOWN_AGE, LoginEvidence, PREVIOUS_STORE};
 use crate::directory::provider_logout::written_claims;
@@ -14,11 +14,10 @@ use crate::session::{
     UndecodedSessionFieldCounts,
 };
 
-/// Unstable. Returns the state to merge for a session that the previous store had at `switched_at_ms`.
+/// Returns the state to merge for a session that the previous store had at `switched_at_ms`.
 ///
 /// # Errors
 /// The content or the timeouts exceed `limits`.
-#[doc(hidden)]
 pub fn build_adopted_session(
     create: &Create,
     evidence: &LoginEvidence,
@@ -38,7 +37,7 @@ pub fn build_adopted_session(
         limits,
         unread: UndecodedSessionFieldCounts::default(),
     };
-    let mut session = create_session(None, create, &ctx, WriteFormat::V8)?.state;
+    let mut session = create_session(None, create, &ctx)?.state;
     let login_hlc = timestamp_from_wall_ms(evidence.not_before_ms.min(now_ms));
     session.birth.created = match login_hlc {
         0 => Stamp { hlc: timestamp_from_wall_ms(created_ms), origin: CREATOR_OF_UNKNOWN_AGE },

@@ -7,28 +7,18 @@ use crate::session::{
 };
 use crate::validate::limits::check_entry_counts;
 
-/// The newest data format that every node of the cluster merges correctly.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WriteFormat {
-    /// A rolling upgrade is in progress, so logins record neither an owner nor a binding.
-    V7,
-    /// The current format.
-    V8,
-}
-
 /// Returns the write that binds `login` to the presented ID, for a login that does not rotate it. The result is
 /// empty if the login grants nothing new, so that removing a role never conflicts with a rotation.
 pub(super) fn bind_login_to_id(
     state: &Session,
     login: &AuthState,
     ctx: &StepContext<'_>,
-    format: WriteFormat,
 ) -> Result<Register<Rotation>, SessionCommandError> {
     let body = state.body().ok_or(SessionCommandError::Revoked)?;
     let grants_more = !login.is_within(current_login(body).unwrap_or(&AuthState::default()));
     // A login that follows rival rotations must supersede them. It would otherwise seem to have been granted to a
     // loser, and overwrite the logins that make twin IDs current.
-    let must_bind = body.ids.has_rival_cuts() || grants_more && uses_format_8(body, format);
+    let must_bind = body.ids.has_rival_cuts() || grants_more;
     match state.check_id(&ctx.shown, ctx.now_ms) {
         SessionIdStatus::Current if must_bind => Ok(body.ids.bind(ctx.shown, ctx.dot, ctx.stamp)),
         SessionIdStatus::Alias if must_bind => body
@@ -44,7 +34,6 @@ pub(super) fn apply_write(
     state: &mut Session,
     mut write: LiveSessionBody,
     ctx: &StepContext<'_>,
-    format: WriteFormat,
 ) -> Result<Session, SessionCommandError> {
     let changes_identity = !write.ids.is_empty() || !write.auth.is_empty();
     // Such a write would overwrite the evidence of the conflict.
@@ -53,11 +42,10 @@ pub(super) fn apply_write(
     }
     let SessionState::Live(body) = &mut state.root else { return Err(SessionCommandError::Revoked) };
     let previous_owner = body.owner();
-    let owner =
-        current_login(&write).filter(|_| uses_format_8(body, format)).map_or(previous_owner, |login| {
-            previous_owner
-                .after_login(current_login(body).map_or("", |previous| &previous.principal), &login.principal)
-        });
+    let owner = current_login(&write).map_or(previous_owner, |login| {
+        previous_owner
+            .after_login(current_login(body).map_or("", |previous| &previous.principal), &login.principal)
+    });
     if owner != previous_owner {
         body.set_owner(owner);
         // The fragment will also contain earlier removals. The dot tells the feed which ones this write made.
@@ -79,11 +67,6 @@ pub(super) fn apply_write(
         write.auth = body.auth.clone();
     }
     Ok(state.fragment_with_changes(write))
-}
-
-/// A record in format 8 proves that the cluster has switched, even if this node has not learned that yet.
-fn uses_format_8(body: &LiveSessionBody, format: WriteFormat) -> bool {
-    format == WriteFormat::V8 || body.needs_format_8()
 }
 
 fn current_login(body: &LiveSessionBody) -> Option<&AuthState> {

@@ -21,8 +21,6 @@ use crate::validate::limits::{
 use import::import_session;
 pub use overwrite::{AttributeOverwriteOutcome, overwritten_attributes, try_overwrite_attributes};
 pub use redis_key::REDIS_DELETE_REASON;
-#[doc(hidden)]
-pub use {adoption::build_adopted_session, identity::WriteFormat};
 
 #[doc(hidden)]
 pub use crate::compat::step::*;
@@ -79,29 +77,18 @@ pub fn step(
     command: &Command,
     ctx: &StepContext<'_>,
 ) -> Result<StepOutput, SessionCommandError> {
-    step_in_format(state, command, ctx, WriteFormat::V8)
-}
-
-/// Like [`step`], but writes only what nodes of data format `format` can merge.
-#[doc(hidden)]
-pub fn step_in_format(
-    state: Option<Session>,
-    command: &Command,
-    ctx: &StepContext<'_>,
-    format: WriteFormat,
-) -> Result<StepOutput, SessionCommandError> {
     match command {
-        Command::Create(create) => create_session(state.as_ref(), create, ctx, format),
+        Command::Create(create) => create_session(state.as_ref(), create, ctx),
         Command::Update(update) => {
-            update_session(require_valid_session_id(require_live(state, ctx)?, ctx)?, update, ctx, format)
+            update_session(require_valid_session_id(require_live(state, ctx)?, ctx)?, update, ctx)
         }
         Command::Touch => touch_session(require_valid_session_id(require_live(state, ctx)?, ctx)?, ctx),
-        Command::Rotate(rotate) => self::rotate_session_id(require_live(state, ctx)?, rotate, ctx, format),
+        Command::Rotate(rotate) => self::rotate_session_id(require_live(state, ctx)?, rotate, ctx),
         Command::MarkReplay => record_session_id_replay(require_live(state, ctx)?, ctx),
         Command::Revoke { reason } => revoke_session(state, reason, ctx),
         Command::Lapse { last_seen_ms } => expire_idle_session(state, *last_seen_ms, ctx),
         Command::Merge(imported) => import_session(state, imported, ctx),
-        Command::WriteRedisKey(write) => redis_key::apply_key_write(state, write, ctx, format),
+        Command::WriteRedisKey(write) => redis_key::apply_key_write(state, write, ctx),
     }
 }
 
@@ -134,7 +121,6 @@ fn rotate_session_id(
     mut state: Session,
     rotate: &RotateSessionId,
     ctx: &StepContext<'_>,
-    format: WriteFormat,
 ) -> Result<StepOutput, SessionCommandError> {
     let reply = Reply::Rotated { secret: rotate.secret };
     let current_timeout_ms = state.idle_timeout_ms();
@@ -156,7 +142,7 @@ fn rotate_session_id(
     add_touch_to_fragment(&mut fragment, body, current_timeout_ms, &rotate.update, ctx);
     let rotation = body.ids.next_rotation(ctx.shown, rotate.secret, ctx.stamp, rotate.grace_ms, ctx.now_ms);
     fragment.ids = body.ids.write(ctx.dot, ctx.stamp.hlc, Some(rotation));
-    let fragment = Some(apply_write(&mut state, fragment, ctx, format)?);
+    let fragment = Some(apply_write(&mut state, fragment, ctx)?);
     Ok(StepOutput { state, fragment, reply })
 }
 
@@ -194,7 +180,6 @@ fn create_session(
     state: Option<&Session>,
     create: &Create,
     ctx: &StepContext<'_>,
-    format: WriteFormat,
 ) -> Result<StepOutput, SessionCommandError> {
     match state.map(|state| state.liveness(ctx.now_ms)) {
         None => {}
@@ -215,12 +200,7 @@ fn create_session(
         redis_key_generation: RedisKeyGeneration::NONE,
         redis_after_delete_rule_code: 0,
     });
-    apply_write(
-        &mut session,
-        build_fragment(&LiveSessionBody::default(), &create.changes, ctx)?,
-        ctx,
-        format,
-    )?;
+    apply_write(&mut session, build_fragment(&LiveSessionBody::default(), &create.changes, ctx)?, ctx)?;
     Ok(StepOutput { fragment: Some(session.clone()), state: session, reply: Reply::Created })
 }
 
@@ -228,7 +208,6 @@ fn update_session(
     mut state: Session,
     update: &Update,
     ctx: &StepContext<'_>,
-    format: WriteFormat,
 ) -> Result<StepOutput, SessionCommandError> {
     let current_timeout_ms = state.idle_timeout_ms();
     let body = state.body().ok_or(SessionCommandError::Revoked)?;
@@ -236,12 +215,12 @@ fn update_session(
     let mut fragment = build_fragment(body, &update.changes, ctx)?;
     add_touch_to_fragment(&mut fragment, body, current_timeout_ms, update, ctx);
     if let Some(login) = &update.changes.set_auth {
-        fragment.ids = bind_login_to_id(&state, login, ctx, format)?;
+        fragment.ids = bind_login_to_id(&state, login, ctx)?;
     }
     if fragment == LiveSessionBody::default() {
         return Ok(StepOutput { state, fragment: None, reply: Reply::Updated });
     }
-    let fragment = Some(apply_write(&mut state, fragment, ctx, format)?);
+    let fragment = Some(apply_write(&mut state, fragment, ctx)?);
     Ok(StepOutput { state, fragment, reply: Reply::Updated })
 }
 
@@ -478,7 +457,7 @@ fn apply_set_change(
     }
 }
 
-mod adoption;
+pub(crate) mod adoption;
 pub(crate) mod error;
 mod identity;
 mod import;

@@ -2,7 +2,7 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use super::error::SessionCommandError;
-use super::identity::{WriteFormat, apply_write};
+use super::identity::apply_write;
 use super::{StepContext, StepOutput, build_fragment, revocation_reply};
 use crate::command::{
     NewRedisKeyProperties, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite, Reply, TtlChange,
@@ -21,13 +21,10 @@ pub(super) fn apply_key_write(
     state: Option<Session>,
     write: &RedisKeyWrite,
     ctx: &StepContext<'_>,
-    format: WriteFormat,
 ) -> Result<StepOutput, SessionCommandError> {
     match &write.action {
-        RedisKeyAction::Update => {
-            update_existing_key(state.ok_or(SessionCommandError::Revoked)?, write, ctx, format)
-        }
-        RedisKeyAction::CreateOrReplace(birth) => create_or_replace_key(state, birth, write, ctx, format),
+        RedisKeyAction::Update => update_existing_key(state.ok_or(SessionCommandError::Revoked)?, write, ctx),
+        RedisKeyAction::CreateOrReplace(birth) => create_or_replace_key(state, birth, write, ctx),
         RedisKeyAction::Delete { namespace, allows_recreating_key } => {
             // Write a tombstone even if the key is unknown here, because another replica may have it.
             let mut birth = state.map_or_else(
@@ -61,14 +58,13 @@ fn update_existing_key(
     mut state: Session,
     write: &RedisKeyWrite,
     ctx: &StepContext<'_>,
-    format: WriteFormat,
 ) -> Result<StepOutput, SessionCommandError> {
     if state.birth.redis_key_generation != write.observed_generation || state.has_ended() || !state.complete {
         return Err(SessionCommandError::Revoked);
     }
     let SessionState::Live(body) = &mut state.root else { return Err(SessionCommandError::Revoked) };
     let fragment = build_key_write_fragment(body, write.ttl_change, write, ctx)?;
-    let fragment = Some(apply_write(&mut state, fragment, ctx, format)?);
+    let fragment = Some(apply_write(&mut state, fragment, ctx)?);
     Ok(StepOutput { state, fragment, reply: Reply::Updated })
 }
 
@@ -77,7 +73,6 @@ fn create_or_replace_key(
     birth: &NewRedisKeyProperties,
     write: &RedisKeyWrite,
     ctx: &StepContext<'_>,
-    format: WriteFormat,
 ) -> Result<StepOutput, SessionCommandError> {
     let redis_key_generation = match birth.creation_cause {
         RedisKeyCreationCause::UnversionedCreation => RedisKeyGeneration::NONE,
@@ -90,7 +85,7 @@ fn create_or_replace_key(
         }
     };
     let mut body = LiveSessionBody { last_seen_ms: write.now_ms, ..LiveSessionBody::default() };
-    if format == WriteFormat::V8 && redis_key_generation != RedisKeyGeneration::NONE {
+    if redis_key_generation != RedisKeyGeneration::NONE {
         let predecessor = existing.as_ref().filter(|it| it.birth.redis_key_generation < redis_key_generation);
         body.record_predecessor(predecessor, birth.creation_cause, write.now_ms);
     }
@@ -113,7 +108,7 @@ fn create_or_replace_key(
         },
     };
     let mut created = Session { birth, complete: true, root: SessionState::Live(body) };
-    apply_write(&mut created, content, ctx, format)?;
+    apply_write(&mut created, content, ctx)?;
     let mut state = created.clone();
     // Let the merge decide between the generations. If the existing record wins, the write is stale and is
     // rejected.

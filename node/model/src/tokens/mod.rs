@@ -171,7 +171,8 @@ impl TokenIssuer {
             ..Header::new(self.signing_algorithm.to_jwt_algorithm())
         };
         let key = key_id.signing_key(secret).ok_or(ErrorKind::InvalidKeyFormat)?;
-        let token = sojourn_jwt::encode(&header, &ClaimsWithAttributes { claims, attributes }, &key)?;
+        let token =
+            sojourn_jwt::internal::encode(&header, &ClaimsWithAttributes { claims, attributes }, &key)?;
         if token.len() > TOKEN_BYTES_MAX { Err(ErrorKind::InvalidToken.into()) } else { Ok(token) }
     }
 
@@ -203,7 +204,7 @@ impl TokenIssuer {
         // The recipient checks the audience. Expiry is checked below against `now_ms`, because the library
         // would read the system clock.
         (validation.validate_aud, validation.validate_exp) = (false, false);
-        let claims = sojourn_jwt::decode::<Claims>(token, &key, &validation).ok()?.claims;
+        let claims = sojourn_jwt::internal::decode::<Claims>(token, &key, &validation).ok()?.claims;
         let is_valid =
             header.typ.as_deref() == Some(ACCESS_TOKEN_TYPE) && claims.exp.saturating_mul(1_000) > now_ms;
         is_valid.then_some(claims)

@@ -117,7 +117,7 @@ fn check_live_count(
     unread: usize,
     limit: usize,
 ) -> Result<(), SessionCommandError> {
-    /// Tombstones cannot be pruned during a rolling upgrade. This bound keeps the record decodable meanwhile.
+    /// Tombstones cannot be pruned while earlier writes are missing. This bound keeps the record decodable meanwhile.
     const UNPRUNED_ENTRIES_MAX: usize = 4_096;
     if entries.size_hint().1.is_some_and(|stored| stored + unread <= limit) {
         return Ok(());

@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use sojourn_service::access::{Method, Role};
+use sojourn_service::access::Role;
+use sojourn_service::internal::Method;
 use sojourn_service::service::keys::RedisKeyAccessMode;
 
 use super::scripts::split_keys_and_argv;

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use sojourn_replication::PubSubBroadcast;
-use sojourn_service::access::{Method, Role};
+use sojourn_service::access::Role;
+use sojourn_service::internal::Method;
 
 use super::Command;
 use super::arguments::{count_to_reply, escape_for_error_message, uppercase_keyword, wrong_arity_error};

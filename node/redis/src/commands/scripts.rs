@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sojourn_service::access::Role;
+use sojourn_service::internal::ScriptStore;
 use sojourn_service::service::RequestPermit;
-use sojourn_service::service::keys::ScriptStore;
 
 use super::arguments::{
     count_to_reply, escape_for_error_message, parse_integer, uppercase_keyword, wrong_arity_error,

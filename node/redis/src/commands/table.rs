@@ -7,7 +7,8 @@ use std::ops::{Deref, Range};
 use std::sync::LazyLock;
 
 use sojourn_model::command::RedisKeyWrite;
-use sojourn_service::access::{Method, Role};
+use sojourn_service::access::Role;
+use sojourn_service::internal::Method;
 use sojourn_service::service::keys::{KeyRequestContext, RedisKeyAccessMode, RedisKeyView};
 
 use self::KeyPositions::{AllArguments, FirstArgument, KeyValuePairs};

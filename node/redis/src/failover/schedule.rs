@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sojourn_model::session::ReplicaId;
-use sojourn_service::readiness::RegionView;
+use sojourn_service::internal::readiness::RegionView;
 
 /// How long after its notice a node's departure from the in-sync set needs no further announcement.
 const NOTICE_LIFETIME: Duration = Duration::from_secs(5);

@@ -22,7 +22,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use sojourn_model::session::view::SessionFieldView;
 use sojourn_model::session::{DecodeError, SessionFieldName, SessionView, Value, ValueKind};
-use sojourn_service::service::keys::shards::{BRANCHES_SET, SCORED_MEMBERS_SET};
+use sojourn_service::internal::shards::{BRANCHES_SET, SCORED_MEMBERS_SET};
 use sojourn_service::service::keys::{
     JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE, REDIS_SET_STORAGE_NAME, STRING_VALUE_ATTRIBUTE,
 };

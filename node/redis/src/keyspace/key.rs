@@ -36,8 +36,7 @@ pub(super) struct StoredKeyState<'r> {
     pub(super) status: RedisKeyStatus,
     pub(super) generation: RedisKeyGeneration,
     /// Whether the same storage record can be reused if the key is created again after a delete or an expiry.
-    /// `false` if nodes on an older Sojourn release, which cannot decode a reused record, must still be able
-    /// to read it.
+    /// `false` for the numbered records of data format 5.
     pub(super) can_recreate_key_in_same_record: bool,
     /// The Redis key's encoded record, or `None` if the key is absent, for example because it has expired or
     /// was deleted. A hash or set whose last element was removed can still have a record, with no content.
@@ -45,13 +44,10 @@ pub(super) struct StoredKeyState<'r> {
     pub(super) has_content: bool,
     pub(super) is_logged_out_spring_session: bool,
     pub(super) record_key: Key,
-    /// Whether every node can read sorted sets and shards.
-    pub(super) allows_format_10: bool,
     pub(super) has_ttl: bool,
     pub(super) storage_flags: KeyStorageFlags,
     pub(super) principal: &'r str,
     /// The time at which the key expires even if its TTL is extended, in milliseconds since the Unix epoch.
-    /// For a key that does not exist yet, it is the latest such time that the key may be created with.
     pub(super) absolute_deadline_ms: Option<u64>,
 }
 
@@ -92,7 +88,6 @@ impl<'r> KeyInTransaction<'r> {
             has_content: false,
             is_logged_out_spring_session: false,
             record_key: Key([0; 16]),
-            allows_format_10: true,
             has_ttl: false,
             storage_flags: KeyStorageFlags::default(),
             principal: "",
@@ -115,9 +110,7 @@ impl<'r> KeyInTransaction<'r> {
         self.stored_state.status = key_view.status;
         self.stored_state.generation = key_view.redis_key_generation;
         self.stored_state.can_recreate_key_in_same_record = key_view.can_recreate_key_in_same_record;
-        self.stored_state.absolute_deadline_ms = key_view.expiry_limit_if_recreated_ms;
         self.stored_state.record_key = key_view.record_key;
-        self.stored_state.allows_format_10 = key_view.allows_format_10;
         if let Some(live) = &mut key_view.live_key {
             (self.content, self.stored_state.storage_flags) =
                 KeyContent::from_record(&mut live.record_view).map_err(Failure::from)?;

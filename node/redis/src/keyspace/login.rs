@@ -2,7 +2,7 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use sojourn_model::directory::admission::IMPORTED_LOGIN_TIME_MS;
+use sojourn_model::internal::admission::IMPORTED_LOGIN_TIME_MS;
 use sojourn_model::session::AuthState;
 use sojourn_service::coordinator::check_principal;
 

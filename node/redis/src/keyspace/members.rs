@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::key::check_size_limit;
 use super::shards::{CollectionKind, Entry, MEMBER_BYTES_MAX};
 use super::{KeyContent, KeyInTransaction, ScoredMembers, SetMembers, spring};
-use crate::error::{CommandResult, fail_with_reply};
+use crate::error::CommandResult;
 
 impl KeyInTransaction<'_> {
     /// Adds members to a set, and returns the number of members that were not present before.
@@ -45,8 +45,7 @@ impl KeyInTransaction<'_> {
 
     /// Other sets stay in one record, where gRPC clients can read them.
     pub(super) fn can_be_sharded(&self, kind: CollectionKind) -> bool {
-        self.stored_state.allows_format_10
-            && !self.request_context.limits.restricts_sets()
+        !self.request_context.limits.restricts_sets()
             && (kind == CollectionKind::SortedSet || spring::is_expiration_set(self.name))
     }
 
@@ -70,9 +69,6 @@ impl KeyInTransaction<'_> {
         present: Option<&KeyContent<'_>>,
         new: impl Iterator<Item = &'m Bytes>,
     ) -> CommandResult<()> {
-        if kind == CollectionKind::SortedSet && !self.stored_state.allows_format_10 {
-            return fail_with_reply("ERR sorted sets need data format 10; upgrade all nodes first");
-        }
         let sizes: Vec<usize> = new.map(Bytes::len).collect();
         let Some(&longest) = sizes.iter().max() else { return Ok(()) };
         if self.can_be_sharded(kind) {

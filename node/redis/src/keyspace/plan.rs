@@ -140,7 +140,7 @@ impl WritePlanner<'_> {
                 self.plan_content_write(key, content, leaves_tombstone || logs_out)
             }
             None if leaves_tombstone => {
-                // A record in the previous release's format can be deleted only once.
+                // A numbered record of data format 5 can be deleted only once.
                 let can_delete = key.stored_state.encoded_record_if_live.is_some()
                     || key.stored_state.status == RedisKeyStatus::NoRecord;
                 let namespace = (key.stored_state.can_recreate_key_in_same_record || can_delete)
@@ -328,10 +328,7 @@ impl WritePlanner<'_> {
         if is_cached_session(key.name) {
             self.created_key_counts_by_prefix.lock().has_cached_sessions = true;
         }
-        let inherits_deadline = matches!(
-            creation_cause,
-            RedisKeyCreationCause::Compaction | RedisKeyCreationCause::UnversionedCreation
-        );
+        let inherits_deadline = creation_cause == RedisKeyCreationCause::Compaction;
         let deadline_ms = key.stored_state.absolute_deadline_ms.filter(|_| inherits_deadline);
         let remaining_ms =
             deadline_ms.map_or(u64::MAX, |at_ms| at_ms.saturating_sub(key.request_context.now_ms).max(1));
@@ -398,7 +395,6 @@ fn find_reason_to_replace_record(
     let stored = &key.stored_state;
     match stored.encoded_record_if_live {
         Some(_) if !stored.can_recreate_key_in_same_record => None,
-        None if !stored.can_recreate_key_in_same_record => Some(RedisKeyCreationCause::UnversionedCreation),
         _ if follows_delete || stored.status == RedisKeyStatus::InvalidatedByLogoutOrRotation => {
             Some(RedisKeyCreationCause::DeleteAndRecreate)
         }
@@ -410,7 +406,7 @@ fn find_reason_to_replace_record(
 /// Returns whether the record has no room for both the write and its tombstones.
 ///
 /// The storage engine normally prunes tombstones long before. It cannot if a client replaces most of a very large
-/// key in one command, or until a rolling upgrade to data format 8 has finished.
+/// key in one command.
 fn would_overflow(key: &KeyInTransaction<'_>, content: &KeyContent<'_>, record: &Bytes) -> bool {
     let changes = &key.pending_changes;
     if record.len() <= SMALL_RECORD_BYTES_MAX || !changes.is_content_written {

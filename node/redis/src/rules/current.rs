@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
 use sojourn_config::RedisConfig;
-use sojourn_service::access::{AccessControl, RedisRule};
+use sojourn_service::access::AccessControl;
+use sojourn_service::internal::RedisRule;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::KeyPrefixRules;

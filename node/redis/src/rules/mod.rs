@@ -22,7 +22,7 @@ pub(crate) use self::families::KeyPrefixCounter;
 use std::collections::BTreeMap;
 
 use sojourn_config::{RedisKeyPrefixConfig, WriteAfterDeleteRule};
-use sojourn_service::access::RedisRule;
+use sojourn_service::internal::RedisRule;
 
 use self::builtin::SessionLibrary;
 use self::user_paths::FrameworkUserIdPaths;

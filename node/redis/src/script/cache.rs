@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sojourn_service::service::keys::ScriptStore;
+use sojourn_service::internal::ScriptStore;
 
 use super::sha1_hex;
 

@@ -100,6 +100,7 @@ impl ReplicationCore {
             self.compare_digests(from, peer_hashes, context);
         } else {
             context.send_message(from, PeerControlMessage::Vectors { vectors, reply_wanted: true });
+            self.send_digest_samples(from, context);
         }
     }
 

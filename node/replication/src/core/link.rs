@@ -125,6 +125,8 @@ pub(super) struct Link {
     /// The number of entries that the peer has acknowledged since the link was opened.
     pub(super) acked_entry_count: u64,
     pub(super) last_ack_at: Duration,
+    /// When this node last sent digest samples.
+    pub(super) sampled_at: Duration,
     /// The number of entries received from the peer since the link was opened.
     pub(super) received_entry_count: u64,
     /// The monotonic time at which the send buffer overflowed, or `None` if the peer is keeping up. While it
@@ -162,6 +164,7 @@ impl Link {
             in_flight_bytes: 0,
             acked_entry_count: 0,
             last_ack_at: now,
+            sampled_at: now,
             received_entry_count: 0,
             buffer_overflowed_at: None,
             catch_up_ranges: BTreeMap::new(),

@@ -317,7 +317,7 @@ impl ReplicationCore {
 
     /// Processes one event and returns the resulting effects, which the caller must execute in order.
     ///
-    /// Effects cannot express the reports about the in-sync set, so peers see a node of release 08c6f67b.
+    /// Effects cannot express the reports about the in-sync set, so peers receive only the leases.
     pub fn handle_event(
         &mut self,
         event: Event,

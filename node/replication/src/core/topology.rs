@@ -110,6 +110,7 @@ impl Topology {
         let excluded_max = serving.len().saturating_sub(1) / 2;
         let groups = self.layout.partitions.iter().map(|regions| self.regional_group(regions));
         Roster {
+            idle: &nodes - &groups.clone().flatten().collect(),
             separable_groups: groups.filter(|group| (1..=2 * excluded_max).contains(&group.len())).collect(),
             awaits_first_partitions: serving.is_empty() && !next_voters.is_empty(),
             voters: if serving.is_empty() { nodes.clone() } else { serving },

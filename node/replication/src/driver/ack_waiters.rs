@@ -16,8 +16,7 @@ use super::ReplicationDriverState;
 use super::outgoing::AckUrgency;
 use crate::core::{FailoverStatus, ReplicationCore};
 
-/// Unstable. The result of waiting for writes to reach the in-sync set.
-#[doc(hidden)]
+/// The result of waiting for writes to reach the in-sync set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RegionAck {
     /// Every later read in the region sees the writes, and another node has each of them.

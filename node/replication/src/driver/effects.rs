@@ -129,9 +129,7 @@ impl ReplicationDriverState {
     ) -> Option<AsyncEffect> {
         match effect {
             Effect::SendEntries { to, entries, relay: peer_should_relay_to_its_region } => {
-                let may_hold_ack = urgency == AckUrgency::Unhurried
-                    && self.supports_redis_commands(to)
-                    && self.core.in_sync().is_member(to);
+                let may_hold_ack = urgency == AckUrgency::Unhurried && self.core.in_sync().is_member(to);
                 self.current_link(to)?.may_hold_ack = may_hold_ack;
                 let urgency = if may_hold_ack { urgency } else { AckUrgency::Immediate };
                 self.enqueue_on_link(

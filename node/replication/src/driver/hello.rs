@@ -9,9 +9,6 @@ use tonic::Status;
 /// The version of the replication protocol. Both ends of a link must use the same version.
 pub const PROTOCOL_VERSION: u32 = 1;
 
-/// The oldest data format of a release that may replicate with this one. Release 08c6f67b has this format.
-pub(super) const PEER_DATA_FORMAT_MIN: u32 = 7;
-
 /// The reason why a peer may not replicate with this node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerRejection {
@@ -107,7 +104,7 @@ pub fn build_hello_frame(membership: &Membership, me: Origin) -> pb::Frame {
         caller: Some(build_caller_identity(membership, me)),
         protocol_version: PROTOCOL_VERSION,
         key_fingerprint: key.map(|key| key.to_bytes()).unwrap_or_default().into(),
-        // Release 08c6f67b falls back to older protocols unless the next three flags are set.
+        // The previous release falls back to older protocols unless these flags are set.
         opens_sealed_ids: true,
         supports_generations: true,
         supports_recovery: true,
@@ -153,31 +150,11 @@ pub fn authenticate_calling_node(
     Ok(Origin { replica, incarnation: caller.incarnation })
 }
 
-/// The optional features that a peer's release supports, as reported in its `Hello` frame.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct PeerFeatures {
-    /// The newest data format that the peer supports, or 5 for that format and all earlier ones.
-    pub(super) data_format: u32,
-    pub(super) supports_write_claims: bool,
-    pub(super) supports_in_sync_sets: bool,
-    pub(super) supports_redis_commands: bool,
-}
-
-impl PeerFeatures {
-    pub(super) fn from_first_frame(first: Option<&pb::Frame>) -> Self {
-        match first.and_then(|frame| frame.kind.as_ref()) {
-            Some(pb::frame::Kind::Hello(hello)) => Self {
-                data_format: hello.data_format.max(
-                    5 + u32::from(hello.supports_generations)
-                        + u32::from(hello.supports_recovery)
-                        + u32::from(hello.supports_user_generations),
-                ),
-                supports_write_claims: hello.supports_write_claims,
-                supports_in_sync_sets: hello.supports_in_sync_sets,
-                supports_redis_commands: hello.supports_redis_commands,
-            },
-            _ => Self::default(),
-        }
+/// Returns the newest data format that a peer supports, according to its `Hello` frame.
+pub(super) fn supported_data_format(first: Option<&pb::Frame>) -> u32 {
+    match first.and_then(|frame| frame.kind.as_ref()) {
+        Some(pb::frame::Kind::Hello(hello)) => hello.data_format,
+        _ => 0,
     }
 }
 

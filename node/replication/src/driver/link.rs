@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-use super::hello::{PeerFeatures, build_hello_frame};
+use super::hello::build_hello_frame;
 use super::outgoing::{LinkWriter, PeerSendQueueItem, outgoing_frames};
 use super::{LinkIdentity, OpenLink, ReplicationContext, wire};
 use crate::batch::{self, BatchCodecParams};
@@ -41,7 +41,7 @@ pub(super) enum LinkCloseReason {
 /// A replication link whose handshake is still in progress. It has an outgoing stream, but the replication
 /// core does not know it yet.
 pub(super) struct PendingLink {
-    pub(super) peer_features: PeerFeatures,
+    pub(super) peer_data_format: u32,
     dialer: ReplicaId,
     outgoing_sender: mpsc::Sender<PeerSendQueueItem>,
     close_token: CancellationToken,
@@ -73,7 +73,7 @@ impl ReplicationContext {
         };
         let first = build_hello_frame(&membership, self.local_origin);
         let frames = outgoing_frames(first, queue, writer, close_token.clone());
-        (PendingLink { peer_features: PeerFeatures::default(), dialer, outgoing_sender, close_token }, frames)
+        (PendingLink { peer_data_format: 0, dialer, outgoing_sender, close_token }, frames)
     }
 
     /// Registers the link, and processes its incoming frames until it closes.
@@ -85,12 +85,15 @@ impl ReplicationContext {
     ) -> LinkCloseReason {
         let closed = pending_link.close_token.clone();
         let required_format = self.required_data_format.load(Ordering::Acquire);
-        if pending_link.peer_features.data_format < required_format {
+        if pending_link.peer_data_format < required_format {
             sojourn_base::error!(
                 peer = %peer.replica,
                 "rejected a node that cannot read data format {required_format}; upgrade it as docs/operate/upgrades.md describes"
             );
             closed.cancel();
+            return LinkCloseReason::ClosedLocally;
+        }
+        if closed.run_until_cancelled(self.wait_for_own_region()).await.is_none() {
             return LinkCloseReason::ClosedLocally;
         }
         let Some(id) = self.register_link(peer, pending_link) else {
@@ -110,10 +113,23 @@ impl ReplicationContext {
         end
     }
 
+    /// A new node may start from a membership that does not list it yet. It could not tell which links lead to its
+    /// neighbors, and its in-sync set would never learn of them.
+    async fn wait_for_own_region(&self) {
+        loop {
+            let progress = self.peer_progress_notifier.notified();
+            let is_listed = self.state.lock().core.topology().region_of(self.local_origin.replica).is_some();
+            if is_listed || sojourn_model::injected_bug!(NewcomerLinksEarly) {
+                return;
+            }
+            progress.await;
+        }
+    }
+
     /// Registers a new connection to `peer`, and notifies the replication state machine. Returns the new
     /// link's ID, or `None` if an existing link to the peer takes precedence.
     fn register_link(self: &Arc<Self>, peer: Origin, pending_link: PendingLink) -> Option<u64> {
-        let PendingLink { peer_features, dialer, outgoing_sender, close_token } = pending_link;
+        let PendingLink { peer_data_format, dialer, outgoing_sender, close_token } = pending_link;
         let identity = LinkIdentity { peer, dialer };
         // The core must see concurrent links in the order in which they replace each other. The state lock
         // cannot ensure that, because it is released before the events are handled.
@@ -124,13 +140,12 @@ impl ReplicationContext {
             if open.is_some_and(|open| !identity.should_replace_open_link(open.identity)) {
                 return None;
             }
-            state.peer_data_formats.insert(peer.replica, peer_features.data_format);
             state.last_assigned_link_id += 1;
             let id = state.last_assigned_link_id;
             let link = OpenLink {
                 id,
                 identity,
-                peer_features,
+                peer_data_format,
                 outgoing_sender,
                 close_token,
                 held_messages: Vec::new(),
@@ -144,9 +159,7 @@ impl ReplicationContext {
             id
         };
         self.handle_event(Event::Connected { peer, link: id });
-        if peer_features.supports_redis_commands {
-            self.start_forwarding_commands(peer.replica, id);
-        }
+        self.start_forwarding_commands(peer.replica, id);
         // The peer dialed this link, which does not prove that this node can dial the peer. A probe checks
         // that.
         if dialer == peer.replica {

@@ -10,7 +10,8 @@ use sojourn_model::session::{Key, Origin, Partition, ReplicaId, RetiredOrigins, 
 use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::log_service_client::LogServiceClient;
 use sojourn_proto::replication::v1::log_service_server::{LogService, LogServiceServer};
-use sojourn_storage::engine::{Engine, LogEntry, WantedWrites};
+use sojourn_storage::engine::{Engine, LogEntry};
+use sojourn_storage::internal::WantedWrites;
 use tonic::{Request, Response, Status};
 
 use super::service::peer_identity;
@@ -30,7 +31,7 @@ impl Replication {
     }
 
     /// Unstable. Returns a page of the `wanted` entries from a peer's log, and where that log starts for the origins
-    /// whose next entry it lacks. Returns `None` if the peer is unreachable or runs an older release.
+    /// whose next entry it lacks. Returns `None` if the peer is unreachable.
     #[doc(hidden)]
     pub async fn read_peer_log(
         &self,

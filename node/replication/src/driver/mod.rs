@@ -129,8 +129,6 @@ pub(crate) struct ReplicationDriverState {
     ack_waiters: AckWaiters,
     links: BTreeMap<ReplicaId, OpenLink>,
     last_assigned_link_id: u64,
-    /// The newest data format that each peer supported on its latest link.
-    peer_data_formats: BTreeMap<ReplicaId, u32>,
     /// The wait for the peers after this node's start, or `None` once it has ended.
     peer_wait: Option<PeerWait>,
 }
@@ -138,7 +136,7 @@ pub(crate) struct ReplicationDriverState {
 struct OpenLink {
     id: u64,
     identity: LinkIdentity,
-    peer_features: hello::PeerFeatures,
+    peer_data_format: u32,
     outgoing_sender: mpsc::Sender<PeerSendQueueItem>,
     held_messages: Vec<PeerSendQueueItem>,
     /// Whether the last batch that this node sent was unhurried.
@@ -178,7 +176,6 @@ impl Replication {
             ack_waiters: AckWaiters::default(),
             links: BTreeMap::new(),
             last_assigned_link_id: 0,
-            peer_data_formats: BTreeMap::new(),
             peer_wait: Some(PeerWait::new(now.monotonic)),
         };
         let (flush_request_sender, barriers) = mpsc::unbounded_channel();
@@ -201,7 +198,7 @@ impl Replication {
             is_rebuilding: AtomicBool::new(false),
             may_rebuild_alone: AtomicBool::new(false),
             unrecoverable_record_count: AtomicU64::new(0),
-            required_data_format: AtomicU32::new(hello::PEER_DATA_FORMAT_MIN),
+            required_data_format: AtomicU32::new(sojourn_storage::internal::PREVIOUS_DATA_FORMAT),
             broadcast_queues,
             shutdown_token: CancellationToken::new(),
             flush_request_sender,
@@ -245,28 +242,23 @@ impl Replication {
         self.context.state.lock().core.missing_entry_count(&*self.context.local_replica)
     }
 
-    /// Returns whether all peers support Redis key generations: version numbers that increase when a key is
-    /// deleted and created again.
-    ///
-    /// Each peer must have reported its support since this node started. It need not still be online, because
-    /// a peer cannot be downgraded: the previous release would not open its data directory.
-    pub fn peers_support_redis_key_generations(&self) -> bool {
-        self.peers_support_data_format(6)
-    }
-
-    /// Returns whether every peer has reported that it supports the data format `format`.
+    /// Returns whether every peer is known to support the data format `format`.
     #[doc(hidden)]
     #[must_use]
     pub fn peers_support_data_format(&self, format: u32) -> bool {
-        let state = self.context.state.lock();
-        state.core.topology().peers().iter().all(|peer| state.peer_data_formats.get(peer) >= Some(&format))
+        format <= self.context.required_data_format.load(Ordering::Acquire)
     }
 
-    /// Rejects all future links with nodes that do not support the data format `format`.
+    /// Closes and rejects links with nodes that do not support the data format `format`.
     #[doc(hidden)]
     pub fn require_data_format(&self, format: u32) {
         self.context.required_data_format.fetch_max(format, Ordering::Release);
-        self.context.sync_and_link_loss_reporter.data_format_required(format);
+        let state = self.context.state.lock();
+        state
+            .links
+            .values()
+            .filter(|link| link.peer_data_format < format)
+            .for_each(|link| link.close_token.cancel());
     }
 
     /// Returns the number of partitions whose records differ from a peer's even though both nodes have

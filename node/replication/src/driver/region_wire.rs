@@ -28,6 +28,9 @@ pub(super) fn encode(message: RegionMessage) -> pb::Frame {
                 has_deferred_entries: report.has_deferred_entries,
             }))
         }
+        RegionMessage::DigestSamples(samples) => {
+            frame_without_traces(Kind::DigestSamples(pb::DigestSamples { samples }))
+        }
         RegionMessage::Evictions(nodes) => {
             frame_without_traces(Kind::Evictions(pb::Evictions { replica_ids: encode_nodes(nodes) }))
         }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::replication::v1::frame::Kind;
+use sojourn_storage::internal::PREVIOUS_DATA_FORMAT;
 
 use super::outgoing::PeerSendQueueItem;
 use super::{OpenLink, ReplicationDriverState};
@@ -43,15 +44,11 @@ impl ReplicationDriverState {
     }
 
     pub(super) fn send_region_message(&mut self, to: ReplicaId, message: RegionMessage) {
-        if self.links.get(&to).is_some_and(|link| link.peer_features.supports_in_sync_sets) {
+        let is_previous_release =
+            self.links.get(&to).is_some_and(|link| link.peer_data_format <= PREVIOUS_DATA_FORMAT);
+        if !(is_previous_release && matches!(message, RegionMessage::DigestSamples(_))) {
             self.enqueue_on_link(to, PeerSendQueueItem::Region(message));
-        } else if let Some(message) = message.into_control_message() {
-            self.enqueue_on_link(to, PeerSendQueueItem::Message(message));
         }
-    }
-
-    pub(super) fn supports_redis_commands(&self, peer: ReplicaId) -> bool {
-        self.links.get(&peer).is_some_and(|link| link.peer_features.supports_redis_commands)
     }
 
     /// The core learns of a new link just after it is registered. Until then, its messages belong to the old one.

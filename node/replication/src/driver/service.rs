@@ -121,18 +121,22 @@ impl ReplicationService for ReplicationRpcHandler {
         let shared = self.context.clone();
         let mut inbound = request.into_inner();
         let first = shared.with_connect_timeout(inbound.message()).await?;
-        let features = hello::PeerFeatures::from_first_frame(first.as_ref());
+        let data_format = hello::supported_data_format(first.as_ref());
         let peer = check_hello(&shared.membership(), shared.local_origin.replica, first, &identity)
             .inspect_err(|refusal| match refusal {
                 // The membership module logs this mismatch once. A warning here would repeat on every retry.
                 PeerRejection::ClusterKey { .. } => {
                     sojourn_base::debug!(caller = %identity, %refusal, "rejected a replication link")
                 }
+                PeerRejection::Unknown { replica, .. } => {
+                    sojourn_base::warn!(caller = %identity, %refusal, "rejected a replication link");
+                    shared.sync_and_link_loss_reporter.layout_outdated(*replica);
+                }
                 _ => sojourn_base::warn!(caller = %identity, %refusal, "rejected a replication link"),
             })?;
         shared.record_dial_from(peer.replica);
         let (mut pending_link, frames) = shared.new_pending_link(peer.replica, peer.replica);
-        pending_link.peer_features = features;
+        pending_link.peer_data_format = data_format;
         let task_shared = shared.clone();
         shared.spawn("replication.link", async move {
             task_shared.run_link(peer, pending_link, inbound).await;

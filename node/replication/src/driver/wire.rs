@@ -160,6 +160,9 @@ pub(super) fn decode_frame(frame: pb::Frame) -> Result<InboundFrame, FrameError>
         Kind::Receipt(receipt) => return Ok(InboundFrame::Command(CommandFrame::Receipt(receipt))),
         Kind::Verdict(verdict) => return Ok(InboundFrame::Command(CommandFrame::Verdict(verdict))),
         Kind::InSyncReport(report) => return region_wire::decode_report(report).map(InboundFrame::Region),
+        Kind::DigestSamples(message) => {
+            return Ok(InboundFrame::Region(RegionMessage::DigestSamples(message.samples)));
+        }
         Kind::Evictions(evictions) => {
             return region_wire::decode_evictions(evictions).map(InboundFrame::Region);
         }

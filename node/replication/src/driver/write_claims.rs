@@ -77,7 +77,7 @@ impl StreamingRpc for WriteClaimRpc {
 }
 
 impl Replication {
-    /// Sends a claim or a flush. Returns `None` if `peer` runs an older release or does not respond in time.
+    /// Sends a claim or a flush. Returns `None` if `peer` has no link or does not respond in time.
     #[doc(hidden)]
     pub async fn send_write_claim(
         &self,
@@ -85,7 +85,7 @@ impl Replication {
         claim: pb::ClaimRequest,
     ) -> Option<pb::ClaimResponse> {
         let context = &self.context;
-        if !context.peer_supports_write_claims(peer) || self.is_suspected_down(peer) {
+        if !self.has_open_link(peer) || self.is_suspected_down(peer) {
             return None;
         }
         let timeout = self.failure_suspicion_timeout(peer);
@@ -100,7 +100,7 @@ impl Replication {
     #[doc(hidden)]
     pub fn send_write_claim_notice(&self, peer: ReplicaId, notice: pb::ClaimRequest) {
         let context = &self.context;
-        if !context.peer_supports_write_claims(peer) {
+        if !self.has_open_link(peer) {
             return;
         }
         // If this node crashes before the peer has the write too, retries cannot learn the outcome.
@@ -120,12 +120,6 @@ impl Replication {
         handler: Arc<dyn WriteClaimHandler>,
     ) -> WriteClaimServiceServer<impl WriteClaimService + use<>> {
         WriteClaimServiceServer::new(WriteClaimRpcHandler { context: self.context.clone(), handler })
-    }
-}
-
-impl ReplicationContext {
-    fn peer_supports_write_claims(&self, peer: ReplicaId) -> bool {
-        self.state.lock().links.get(&peer).is_some_and(|link| link.peer_features.supports_write_claims)
     }
 }
 

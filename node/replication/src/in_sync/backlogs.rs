@@ -116,11 +116,9 @@ impl InSyncMachine {
             self.roster.nodes.contains(ahead)
                 && match self.neighbors.get(behind) {
                     None => *behind == self.me && is_open(caught_up),
-                    Some(neighbor) => match &neighbor.report {
-                        Some(report) => is_open(&report.backlogs.caught_up),
-                        // A node of release 08c6f67b responds without reports, so it could never settle a backlog.
-                        None => !neighbor.leases.has_responded(),
-                    },
+                    Some(neighbor) => {
+                        neighbor.report.as_ref().is_none_or(|report| is_open(&report.backlogs.caught_up))
+                    }
                 }
         });
     }

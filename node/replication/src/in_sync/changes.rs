@@ -158,7 +158,11 @@ impl InSyncMachine {
         let remaining = &self.set.members & &reachable;
         let healthy = complaints.admit(complaints.evict(remaining.clone()), &reachable);
         if self.roster.is_majority(&healthy) {
-            return Some(healthy);
+            // A node that serves nothing must not keep out one that does, for example across a cut link.
+            let idle = &self.roster.idle;
+            let serving = complaints.admit(&healthy - idle, &(&reachable - idle));
+            let preferred = complaints.admit(serving, &healthy);
+            return Some(if self.roster.is_majority(&preferred) { preferred } else { healthy });
         }
         // No healthy majority exists, so tolerate slow nodes. This is why overload evicts nobody.
         let fatal = complaints.fatal();
@@ -200,11 +204,6 @@ impl InSyncMachine {
         let reported = reported.flat_map(|(by, faults)| {
             faults.iter().map(move |(&about, &fault)| Complaint { by, about, fault })
         });
-        let implied = self.neighbors.iter().filter(|(_, neighbor)| neighbor.report.is_none()).filter_map(
-            |(id, neighbor)| {
-                Some(Complaint { by: *id, about: self.me, fault: neighbor.leases.implied_fault()? })
-            },
-        );
         // A report from before an admission judges the new member as strictly as an excluded node.
         let is_outdated = |complaint: &Complaint| {
             let report = self.neighbors.get(&complaint.by).and_then(|neighbor| neighbor.report.as_ref());
@@ -213,10 +212,10 @@ impl InSyncMachine {
             };
             includes_both(&self.set) && report.is_some_and(|report| !includes_both(&report.set))
         };
-        Complaints(reported.filter(|complaint| !is_outdated(complaint)).chain(implied).collect())
+        Complaints(reported.filter(|complaint| !is_outdated(complaint)).collect())
     }
 
-    /// Returns whether another member is linked, other than one of an older release, which proposes nothing.
+    /// Returns whether another member is linked.
     fn reaches_deciding_member(&self) -> bool {
         self.reports().any(|(id, _)| self.is_member(id))
     }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use crdts::CvRDT;
 use sojourn_model::session::ReplicaId;
 
-use super::{InSyncMachine, InSyncSet, LeaseGrant, LeaseRequest, Message, NodeFault, Outbox, Surroundings};
+use super::{InSyncMachine, InSyncSet, LeaseGrant, LeaseRequest, Message, Outbox, Surroundings};
 use crate::vectors::PartitionVectors;
 
 /// How long a lease permits a node to serve Redis requests from its own replicas.
@@ -55,7 +55,6 @@ struct LinkLeases {
     unanswered_since: Option<Duration>,
     round_trip: Option<Duration>,
     has_other_placement: bool,
-    has_denied: bool,
     cannot_dial_us: bool,
 }
 
@@ -123,12 +122,6 @@ impl Leases {
         !self.link.has_applied_first_list
             || self.link.has_other_placement
             || self.link.pending.front().is_some_and(is_overdue)
-    }
-
-    /// Returns the fault of this node that the grants of a neighbor without reports imply.
-    pub(super) fn implied_fault(&self) -> Option<NodeFault> {
-        let undialable = self.link.cannot_dial_us.then_some(NodeFault::Undialable);
-        undialable.or(self.link.has_denied.then_some(NodeFault::OutOfSync))
     }
 
     pub(super) fn reset_for_link(&mut self, is_linked: bool) {
@@ -267,12 +260,7 @@ impl InSyncMachine {
         let is_local_member = self.is_member(self.me);
         let has_outstanding_lease = self.has_outstanding_lease();
         let Some(neighbor) = self.neighbors.get_mut(&from) else { return };
-        let is_older_release = neighbor.report.is_none();
-        // An older release also needs leases from the nodes that are excluded.
-        let is_granted = match is_older_release {
-            true => is_member || !is_local_member,
-            false => is_member && is_local_member && !has_outstanding_lease,
-        };
+        let is_granted = is_member && is_local_member && !has_outstanding_lease;
         let leases = &mut neighbor.leases;
         // Echo a new claim only in the next grant. By then, the caller has published the claim, and no write
         // under the previous owner is in progress. An excluded node owns nothing, so it need not wait.
@@ -287,7 +275,7 @@ impl InSyncMachine {
         }
         // A plain renewal lists nothing, because every write since the last list has waited for the requester.
         // A denial always has a list, which shows an excluded node whether it has caught up.
-        let claims = (is_granted && !is_older_release).then_some((self.claim, echoed_claim));
+        let claims = is_granted.then_some((self.claim, echoed_claim));
         let previous_claims = std::mem::replace(&mut leases.link.listed_under_claims, claims);
         let writes_required_before_use = match claims.is_some() && claims == previous_claims {
             true => PartitionVectors::new(),
@@ -358,7 +346,6 @@ impl InSyncMachine {
         link.unanswered_since = None;
         link.round_trip = Some(self.now - requested_at.max(self.awake_since));
         link.has_other_placement = !is_same_placement;
-        link.has_denied = !grant.is_granted;
         link.cannot_dial_us = grant.cannot_dial_requester;
         // The grantor echoes a new claim only in its second grant, so request that grant immediately.
         link.needs_request |= is_usable && self.claim != 0 && accepted_claim != self.claim;

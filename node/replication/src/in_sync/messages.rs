@@ -1,4 +1,4 @@
-//! The messages that the nodes of a region exchange. Nodes of release 08c6f67b know only the two lease messages.
+//! The messages that the nodes of a region exchange.
 
 use std::collections::BTreeMap;
 

@@ -15,9 +15,6 @@
 //! Members then evict the nodes that explain the reports, and admit those that have recovered (`selection`,
 //! `changes`). Nothing here needs a disk, Raft or another region.
 //!
-//! A node of release 08c6f67b exchanges leases but no reports. It can be a member, and is evicted by denying it
-//! leases. It does not follow rule 2, so a network partition can split a region that still has such a node.
-//!
 //! This module is pure: it uses no clock, randomness or I/O.
 
 mod backlogs;
@@ -155,7 +152,7 @@ struct Neighbor {
     incarnation: Option<u32>,
     is_linked: bool,
     link_changed_at: Duration,
-    /// The neighbor's last report on the open link. A node of release 08c6f67b sends none.
+    /// The neighbor's last report on the open link.
     report: Option<Report>,
     sent_report: Option<Report>,
     /// The fault that the neighbor last reported about itself. It outlasts the link, which the fault may close.

@@ -23,6 +23,8 @@ pub(crate) struct Roster {
     pub(crate) nodes: Nodes,
     /// The nodes that count toward a majority. A joining or drained node counts only as the third.
     pub(crate) voters: Nodes,
+    /// The joining and drained nodes, which serve no partition.
+    pub(crate) idle: Nodes,
     /// The voters after the rebalancing that is in progress. Empty if there is none.
     pub(crate) next_voters: Nodes,
     /// The groups of nodes that replicate a partition, if two majorities need not share one of those nodes.

@@ -47,8 +47,7 @@ impl Role {
     }
 }
 
-/// Unstable. A gRPC method, HTTP operation or Redis command, with its required role and its priority.
-#[doc(hidden)]
+/// A gRPC method, HTTP operation or Redis command, with its required role and its priority.
 #[derive(Clone, Copy, Debug)]
 pub struct Method {
     /// The name in the audit log.
@@ -126,6 +125,7 @@ const GRPC_METHODS: &[(&str, Option<Role>, RequestPriority)] = &[
     ("/sojourn.cluster.v1.ClusterService/ChangeNodes", Some(Role::Operate), Normal),
     ("/sojourn.cluster.v1.ClusterService/SetLogFilter", Some(Role::Operate), Normal),
     ("/sojourn.cluster.v1.RegionService/ServeAlone", Some(Role::Operate), Normal),
+    ("/sojourn.cluster.v1.UpgradeService/FinalizeUpgrade", Some(Role::Operate), Normal),
     // A change that can widen access needs further roles, which `AccessRuleService` checks.
     ("/sojourn.access.v1.AccessService/CreateApiKey", Some(Role::Operate), Normal),
     ("/sojourn.access.v1.AccessService/RevokeApiKey", Some(Role::Operate), Logout),
@@ -176,6 +176,7 @@ const AUDITED_METHODS: &[&str] = &[
     "ChangeNodes",
     "SetLogFilter",
     "ServeAlone",
+    "FinalizeUpgrade",
     "CreateApiKey",
     "RevokeApiKey",
     "SetGrants",

@@ -27,11 +27,12 @@ use tokio::sync::watch;
 pub(crate) use api_keys::is_sha256_hex;
 pub use api_keys::{ApiKeyEntry, ApiKeyFile};
 pub use caller::Caller;
-pub use cluster_rules::RedisRule;
+pub(crate) use cluster_rules::RedisRule;
 pub use grants::{Grants, GrantsError};
 pub use key_table::AuthenticatedApiKey;
 pub use logins::LoginThrottleKey;
-pub use methods::{METHOD_ROLES, Method, Role, resolve_method_path, role_for_method};
+pub(crate) use methods::Method;
+pub use methods::{METHOD_ROLES, Role, resolve_method_path, role_for_method};
 pub use usage::ClientConcurrencyPermit;
 
 #[doc(hidden)]

@@ -497,4 +497,20 @@ pub(crate) mod service_keys {
     #[deprecated(note = "renamed to `RedisFastPathContext`")]
     #[doc(hidden)]
     pub type Batch<'k> = RedisFastPathContext<'k>;
+
+    impl crate::service::keys::RedisKeyService {
+        #[deprecated(note = "every supported release has data format 6")]
+        #[doc(hidden)]
+        pub async fn upgrade_data_format(&self) {}
+
+        #[deprecated(note = "an import needs no preparation")]
+        #[doc(hidden)]
+        pub async fn prepare_key_import(
+            &self,
+            _: crate::coordinator::Deadline,
+        ) -> Result<std::sync::Arc<sojourn_model::session::SessionLimits>, sojourn_base::status::Failure>
+        {
+            Ok(self.storage_limits_per_redis_key.clone())
+        }
+    }
 }

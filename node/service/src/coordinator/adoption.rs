@@ -5,9 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::{Changes, Command, Create};
-use sojourn_model::directory::admission::LoginEvidence;
+use sojourn_model::internal::admission::LoginEvidence;
+use sojourn_model::internal::build_adopted_session;
 use sojourn_model::session::{AuthState, Key, ReplicaId, SessionView};
-use sojourn_model::step::{SessionCommandError, build_adopted_session};
+use sojourn_model::step::SessionCommandError;
 use sojourn_replication::{Consistency, ReplicationStatusByRegion};
 use sojourn_storage::engine::{Durability, EngineError};
 

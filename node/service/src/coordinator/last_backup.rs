@@ -3,7 +3,7 @@
 use sojourn_base::status::Failure;
 use sojourn_model::command::Create;
 use sojourn_model::directory::NamespacePolicy;
-use sojourn_model::directory::last_backup::BackupCoverage;
+use sojourn_model::internal::last_backup::BackupCoverage;
 use sojourn_model::session::{Key, SessionLimits};
 
 use super::{Deadline, RequestCoordinator, ResolvedWriteOptions};

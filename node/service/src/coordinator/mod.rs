@@ -18,7 +18,6 @@ mod deadline;
 mod denial;
 mod driver;
 mod endings;
-mod format;
 mod forwarding;
 mod inspect;
 mod keys;
@@ -54,7 +53,7 @@ use sojourn_config::ApiConfig;
 use sojourn_membership::MembershipWatch;
 use sojourn_model::session::{DecodeLimits, Key, Partition, ReplicaId, SessionIdSecretHash, SessionLimits};
 use sojourn_replication::RemoteSessionLookupService;
-use sojourn_storage::engine::{Engine, FormatSwitch};
+use sojourn_storage::engine::Engine;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -158,8 +157,6 @@ pub struct RequestCoordinator {
     principals_and_policies: PrincipalAndPolicyReader,
     erasures: ErasureTracker,
     pub(crate) shutdown_token: CancellationToken,
-    pub(crate) format_10: FormatSwitch,
-    pub(crate) format_11: FormatSwitch,
 }
 
 /// The session that a request addresses, and the ID that the client presented for it.
@@ -203,8 +200,6 @@ impl RequestCoordinator {
             readiness: parts.readiness,
             partition_count,
             shutdown_token: parts.closing,
-            format_10: FormatSwitch::default(),
-            format_11: FormatSwitch::default(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Unstable. Decides whether the node is ready.
+//! Decides whether the node is ready.
 //!
 //! The [`ReadinessMonitor`] observes the node and publishes a [`Verdict`]. Health probes, systemd, `PING`,
 //! Sentinel, the status and the metrics report that verdict, and the node admits requests by it.

@@ -21,8 +21,7 @@ use crate::coordinator::RequestCoordinator;
 /// How often to check the conditions that send no notification, such as the certificate's expiry.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Unstable. The only source of the node's readiness verdict.
-#[doc(hidden)]
+/// The only source of the node's readiness verdict.
 pub struct ReadinessMonitor {
     coordinator: Arc<RequestCoordinator>,
     replication: Arc<Replication>,

@@ -79,8 +79,7 @@ impl Problem {
     }
 }
 
-/// Unstable. Returns the name of a fault in metrics and status output, such as `out_of_sync`.
-#[doc(hidden)]
+/// Returns the name of a fault in metrics and status output, such as `out_of_sync`.
 #[must_use]
 pub fn fault_label(fault: NodeFault) -> String {
     match fault {

@@ -31,8 +31,7 @@ pub(super) struct Observation {
     pub(super) region: RegionView,
 }
 
-/// Unstable. A node's view of its region's in-sync set.
-#[doc(hidden)]
+/// A node's view of its region's in-sync set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RegionView {
     /// This node's replica ID, once it is known.
@@ -47,8 +46,7 @@ pub struct RegionView {
     pub excluded_peers: BTreeSet<ReplicaId>,
 }
 
-/// Unstable. Whether the node is ready, and what it does if it is not. The default has no problems.
-#[doc(hidden)]
+/// Whether the node is ready, and what it does if it is not. The default has no problems.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
     pub(super) problems: Vec<Problem>,

@@ -45,8 +45,6 @@ impl SessionRequestService {
                     "0 unless adopted_session_id or login_proof is set",
                 ));
             }
-            // An older node would ignore the field in a forwarded request, and create a new login.
-            self.coordinator.require_format_10("adopting a session")?;
         } else if !id_options.login_proof.is_empty() {
             return Err(Failure::invalid_field("login_proof", "empty unless switched_at_ms is set"));
         }

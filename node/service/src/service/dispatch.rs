@@ -55,7 +55,7 @@ impl SessionRequestService {
         &self,
         namespace: &str,
         request: &mut SessionRequest,
-        mut id_options: IdOptions,
+        id_options: IdOptions,
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
         // Other replicas may not know a write that this node has applied, so its retry must stay here.
@@ -72,8 +72,6 @@ impl SessionRequestService {
                 return Err(malformed.failure.clone());
             }
         };
-        // An older node would reject a short secret.
-        id_options.is_short = id_options.is_short && self.coordinator.select_format_10();
         let route = RoutedRequest { namespace, session_id, source: *source, id_options: &id_options };
         let router = &self.coordinator.router;
         let mut new_session = None;

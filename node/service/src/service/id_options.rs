@@ -2,8 +2,7 @@
 
 use sojourn_proto::session::v1::pipeline_call::Call;
 
-/// Unstable. Where the ID that a request issues comes from, and how long it is.
-#[doc(hidden)]
+/// Where the ID that a request issues comes from, and how long it is.
 #[derive(Clone, Debug, Default)]
 pub struct IdOptions {
     pub(super) is_short: bool,

@@ -76,9 +76,8 @@ pub(super) fn parse_session_id(id: &str) -> Result<ParsedSessionId<'_>, Failure>
     Ok(ParsedSessionId { id_at_creation, rotation_secret: Some(secret) })
 }
 
-/// Unstable. Returns the ID for a Django session key. The Python package adopts another engine's key under a short ID,
+/// Returns the ID for a Django session key. The Python package adopts another engine's key under a short ID,
 /// so that it still fits Django's tables after a renewal.
-#[doc(hidden)]
 #[must_use]
 pub fn django_session_id(key: &str) -> Cow<'_, str> {
     if key.len() != DJANGO_KEY_CHARACTERS

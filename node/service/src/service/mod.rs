@@ -9,28 +9,27 @@
 //! The change feed, exports and access tokens are in `feed`, `export` and `tokens`. They take and return the
 //! API's protobuf messages, but use the permit's namespace instead of the message's.
 
-mod access_rules;
+pub(crate) mod access_rules;
 mod audit;
 mod batch;
 mod create;
 mod dispatch;
-mod export;
-mod feed;
+pub(crate) mod export;
+pub(crate) mod feed;
 mod format;
 pub mod forward;
-mod id_options;
-mod ids;
+pub(crate) mod id_options;
+pub(crate) mod ids;
 pub mod keys;
 mod metrics;
 mod permit;
 mod previous_store;
-mod protobuf;
+pub(crate) mod protobuf;
 mod record_counts;
 mod request;
 mod retries;
 mod sessions;
-#[doc(hidden)]
-pub mod support;
+pub(crate) mod support;
 mod target;
 #[doc(hidden)]
 pub mod tokens;
@@ -38,19 +37,12 @@ pub mod tokens;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use access_rules::AccessRuleService;
 pub use batch::BatchRead;
-pub use export::RecordExportService;
-pub use feed::ChangeFeedService;
 pub(crate) use format::INTERNAL_NAMESPACE;
 pub(crate) use forward::SessionIdCipher;
-#[doc(hidden)]
-pub use id_options::IdOptions;
-#[doc(hidden)]
-pub use ids::django_session_id;
+pub(crate) use id_options::IdOptions;
 pub use ids::is_well_formed_session_id;
 pub use permit::RequestPermit;
-pub use protobuf::encode_session;
 pub use request::{MalformedOperation, RequestSource, SessionRequest, SessionResponse};
 pub use sessions::RequestWaitReason;
 
@@ -91,7 +83,7 @@ impl SessionRequestService {
         key_secret: &[u8; 32],
         id_keys: &SessionIdKeys,
     ) -> Self {
-        let format_flag_keys = format::spawn_upgrades(&coordinator, &replication, key_secret);
+        let format_flag_keys = format::spawn_flag_writer(&coordinator, key_secret);
         coordinator.spawn_tombstone_tasks();
         let session_id_hash_secrets = IdHashSecrets::new(id_keys.session_id_hash_secrets());
         let id_cipher = SessionIdCipher::new(key_secret, coordinator.env.rng.clone());
@@ -99,7 +91,6 @@ impl SessionRequestService {
             coordinator: coordinator.clone(),
             replication: replication.clone(),
             access_control,
-            record_key_secret: *key_secret,
             id_cipher: id_cipher.clone(),
             session_id_hash_secrets: session_id_hash_secrets.clone(),
         });

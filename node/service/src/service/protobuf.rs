@@ -6,9 +6,8 @@ use sojourn_proto::session::v1 as pb;
 
 use crate::coordinator::LiveSession;
 
-/// Unstable. Converts a live session to its protobuf message. The message's `feed_key` field, which identifies the
+/// Converts a live session to its protobuf message. The message's `feed_key` field, which identifies the
 /// session in the change feed, is left empty.
-#[doc(hidden)]
 #[must_use]
 pub fn encode_session(session: LiveSession) -> pb::Session {
     let user_generation = session.user_generation();

@@ -1,4 +1,4 @@
-//! Unstable. The console's support operations: finding a user, listing their sessions, and ending or erasing them.
+//! The console's support operations: finding a user, listing their sessions, and ending or erasing them.
 //!
 //! The console authenticates its operator, so no grant applies. Every operation is audited, including lookups. The
 //! results serialize to the JSON that the page receives, and contain neither session IDs nor values.
@@ -12,7 +12,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures::future::try_join_all;
 use serde::Serialize;
 use sojourn_base::status::Failure;
-use sojourn_model::directory::login_history::Login;
+use sojourn_model::internal::login_history::Login;
 use sojourn_model::session::{Key, Partition, SessionView};
 use sojourn_proto::directory::v1::ErasureReceipt;
 use sojourn_replication::Consistency;
@@ -175,7 +175,7 @@ impl SupportService {
     pub async fn end_all_sessions(&self, name: PrincipalName<'_>) -> Result<LogoutProgress, Failure> {
         let wait = RevocationWaitOptions::default();
         let end = |deadline| {
-            self.service.coordinator.log_out_principal(name, None, logout_options(), wait, deadline)
+            self.service.coordinator.end_sessions_of_principal(name, None, logout_options(), wait, deadline)
         };
         let outcome =
             self.run(Method::logout("EndAllSessions", Role::App), name.namespace, None, end).await?;

@@ -37,7 +37,7 @@ function row(cluster, node) {
     told(lag),
     told((it) => `${it.clock_offset_ms} ms`),
     told((it) => duration(it.uptime_ms)),
-    told((it) => it.version),
+    told((it) => (it.commit ? `${it.version} (${it.commit})` : it.version)),
   ];
   return isOperator() ? [...cells, actions(node)] : cells;
 }
@@ -96,5 +96,7 @@ export function showNodes(cluster) {
   const nodes = [...cluster.nodes].sort((one, other) => one.name.localeCompare(other.name));
   fillTable(byId("node-table"), isOperator() ? [...headings, ""] : headings, nodes.map((node) => row(cluster, node)));
   showLayout(cluster);
+  byId("upgrade").textContent = cluster.upgrade_description;
+  byId("upgrade").className = cluster.upgrade === "finalized" ? "" : "warn";
   byId("warnings").replaceChildren(...problems(cluster, nodes));
 }

@@ -22,6 +22,7 @@ mod backlogs;
 mod checkpoint;
 mod cleanup;
 mod clock;
+mod cluster_format;
 mod codec;
 mod config;
 mod digest;
@@ -29,7 +30,7 @@ mod disk;
 mod disk_stall;
 mod error;
 mod failures;
-mod feeds;
+pub(crate) mod feeds;
 mod freshness;
 mod log;
 mod namespace_usage;
@@ -56,7 +57,7 @@ pub use clock::{ClockError, ClockSkewCheckResult, ClockState};
 pub use config::EngineConfig;
 pub use digest::PartitionDigest;
 pub use error::{EngineError, ReplicaBehindCausalToken};
-pub use feeds::{CatchUpPage, CommitFeed, RecordKeyReceiver, UnreadEntries, WantedWrites};
+pub use feeds::{CommitFeed, RecordKeyReceiver, UnreadEntries};
 pub use log::{LogEntry, LogPosition};
 pub use namespace_usage::NamespaceUsage;
 pub use read::{LogPage, LogRange, PREFETCH_BATCH_SIZE, Record};
@@ -67,8 +68,6 @@ pub use sojourn_model::command::{
 };
 pub use sojourn_model::step::{SessionCommandError, StepContext, StepOutput, step};
 pub use stats::EngineStats;
-#[doc(hidden)]
-pub use write::format::FormatSwitch;
 pub use write::{CommittedWrite, Durability, ExecuteOptions, LoggedWrite};
 
 #[doc(hidden)]

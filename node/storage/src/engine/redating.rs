@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use sojourn_model::internal::redating::{REDATING_LEAD_MS, Redating};
 use sojourn_model::session::hlc::timestamp_from_wall_ms;
-use sojourn_model::session::redating::{REDATING_LEAD_MS, Redating};
 use sojourn_model::session::retention::RETENTION_AFTER_LAST_USE_MS;
 use sojourn_model::session::{Key, Partition, Session, VersionVector};
 use sojourn_model::validate::replicated::newest_hlc;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering}
 
 use parking_lot::Mutex;
 use sojourn_base::env::Environment;
-use sojourn_model::session::late_delete::ServingMajority;
+use sojourn_model::internal::late_delete::ServingMajority;
 use sojourn_model::session::{DecodeLimits, Hlc, Key, Partition};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -27,7 +27,6 @@ use super::partition::{LogoutAndPolicyChangeFilter, PartitionState};
 use super::remote::deferred::DeferredWriteQueue;
 use super::remote::displaced::DisplacedRecords;
 use super::stats::EngineMetricCounters;
-use super::write::format::FormatSwitch;
 use super::write::stalled::StalledWriteQueue;
 
 use crate::store::Store;
@@ -70,8 +69,7 @@ pub(super) struct EngineShared {
     pub(super) logouts_applied_until_ms: AtomicU64,
     pub(super) redated_record_count: AtomicU64,
     pub(super) repair_history: Mutex<super::feeds::repairs::RepairHistory>,
-    pub(super) format_switch: FormatSwitch,
-    pub(super) format_12: FormatSwitch,
+    pub(super) is_upgrade_finalized: AtomicBool,
     pub(super) ended_session_cache: EndedSessionCache,
     /// The number of times that a partition's version vector has changed without a new log entry, for example
     /// through a transfer from a peer.

@@ -5,7 +5,8 @@ mod config;
 mod encryption;
 mod error;
 mod files;
-mod format;
+pub(crate) mod format;
+pub(crate) mod incremental;
 pub mod keys;
 mod log_files;
 mod sim_store;
@@ -19,6 +20,7 @@ pub(crate) use encryption::ENCRYPTION_OVERHEAD_BYTES;
 pub use encryption::{DiskKeys, EncryptedStore};
 pub use error::StoreError;
 pub use format::check_and_upgrade_format_version;
+pub(crate) use incremental::{BatchParts, PurgeProgress};
 pub use sim_store::{Crash, SimDisk, SimStore};
 pub use sled_store::{MaintenanceProgress, SledStore, StoreUsage, should_compact};
 
@@ -92,22 +94,6 @@ impl Batch {
 pub(crate) fn save_metadata(store: &dyn Store, key: &[u8], value: Option<Vec<u8>>) -> Result<(), StoreError> {
     store.apply(Batch { changes: vec![(Tree::Meta, key.to_vec(), value)] })?;
     store.sync()
-}
-
-/// Unstable. The consecutive parts of one batch, which must not change the replication log.
-#[doc(hidden)]
-pub type BatchParts<'a> = &'a mut dyn Iterator<Item = Result<Batch, StoreError>>;
-
-/// Unstable. The result of one step of [`Store::purge_before`].
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PurgeProgress {
-    /// More steps remain.
-    Working,
-    /// The purge cannot continue until the disk has this many free bytes.
-    NeedsSpace(u64),
-    /// The outdated values are gone.
-    Finished,
 }
 
 /// A key and its value, as returned by a scan.

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
-use sojourn_node::config::{Config, ExtendedConfig};
+use sojourn_node::config::internal::Settings;
 use sojourn_node::env::Environment;
-use sojourn_node::run::{ProcessContext, run_extended};
+use sojourn_node::internal::run_node;
+use sojourn_node::run::ProcessContext;
 use sojourn_node::security::{ClusterKey, NodeTls, PeerIdentity, TlsFiles};
 use sojourn_node::store::{EncryptedStore, SledStore, Store};
 use sojourn_node::transport::{
@@ -67,8 +68,8 @@ impl TestCluster {
         &self.ca
     }
 
-    fn config(&self, index: usize, extra_config: &str) -> ExtendedConfig {
-        ExtendedConfig::parse(&self.config_text(index, extra_config)).unwrap()
+    fn config(&self, index: usize, extra_config: &str) -> Settings {
+        Settings::parse(&self.config_text(index, extra_config)).unwrap()
     }
 
     /// Returns the address that the node advertises to its peers.
@@ -132,7 +133,7 @@ impl TestCluster {
         index: usize,
         extra_config: &str,
     ) -> TestNode {
-        let sled = open_store(&self.config(index, extra_config).base).await;
+        let sled = open_store(&self.config(index, extra_config)).await;
         self.start_with_store(sled, env, index, extra_config).await
     }
 
@@ -146,15 +147,15 @@ impl TestCluster {
     ) -> TestNode {
         let config = self.config(index, extra_config);
         let shutdown_token = CancellationToken::new();
-        let key = ClusterKey::read(&config.base.keys.cluster_key_file).unwrap();
-        let disk_keys = config.base.keys.disk_keys().unwrap();
+        let key = ClusterKey::read(&config.keys.cluster_key_file).unwrap();
+        let disk_keys = config.keys.disk_keys().unwrap();
         let store = Arc::new(
             EncryptedStore::open_with_disk_keys(disk, &key.at_rest_key(), disk_keys.as_ref(), &env.rng)
                 .unwrap(),
         );
         let stopping = shutdown_token.clone().cancelled_owned();
         let task = tokio::spawn(async move {
-            run_extended(&ProcessContext::default(), config, env, store, stopping).await.unwrap()
+            run_node(&ProcessContext::default(), config, env, store, stopping).await.unwrap()
         });
         let node = TestNode { channel: self.channel(index), shutdown_token, task };
         wait_until("ready", || async { node.status().await.is_ok_and(|status| status.ready) }).await;
@@ -274,7 +275,7 @@ pub(crate) async fn assert_converged_and_stop(nodes: Vec<TestNode>) {
 }
 
 /// Opens the node's store, retrying until the tasks of a recently stopped node have released it.
-async fn open_store(config: &Config) -> Arc<SledStore> {
+async fn open_store(config: &Settings) -> Arc<SledStore> {
     let opened = async {
         loop {
             match SledStore::open(&config.node.data_dir, config.store.clone()) {

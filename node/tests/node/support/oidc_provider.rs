@@ -63,7 +63,8 @@ impl TestProvider {
         claims["events"] = json!({ "http://schemas.openid.net/event/backchannel-logout": {} });
         let (key, id) = &*self.key.lock();
         let header = Header { kid: Some(id.clone()), ..Header::new(Algorithm::EdDSA) };
-        sojourn_jwt::encode(&header, &claims, &EncodingKey::from_ed_der(&key.serialize_der())).unwrap()
+        sojourn_jwt::internal::encode(&header, &claims, &EncodingKey::from_ed_der(&key.serialize_der()))
+            .unwrap()
     }
 }
 

@@ -8,9 +8,14 @@ use clap::{Parser, Subcommand, ValueEnum};
 pub(crate) use self::batch::{InjectedBugsArgs, OutageDrillArgs, RunArgs};
 pub(crate) use self::plan::{PlanArgs, ReplayArgs, ReportArgs, ShrinkArgs, TraceHashArgs};
 
+/// The simulated nodes do not learn the commit, because the size of their messages would change the runs.
+fn version_and_commit() -> &'static str {
+    sojourn_node::internal::describe_build(env!("CARGO_PKG_VERSION"), sojourn_commit::commit!()).leak()
+}
+
 /// Deterministic simulator: runs Sojourn clusters in one process, injects faults and checks invariants.
 #[derive(Debug, Parser)]
-#[command(name = "sojourn-sim", version, about, after_help = EXAMPLES, propagate_version = true)]
+#[command(name = "sojourn-sim", version = version_and_commit(), about, after_help = EXAMPLES, propagate_version = true)]
 pub(crate) struct Cli {
     /// The command to run.
     #[command(subcommand)]
@@ -63,7 +68,7 @@ pub(crate) enum SimulationDetailArg {
     Full,
 }
 
-impl From<SimulationDetailArg> for sojourn_sim::plan::SimulationDetailLevel {
+impl From<SimulationDetailArg> for sojourn_sim::internal::plan::SimulationDetailLevel {
     fn from(level: SimulationDetailArg) -> Self {
         match level {
             SimulationDetailArg::Core => Self::Core,

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use sojourn_sim::coverage::{AdmissionCoverage, FaultCoverage};
-use sojourn_sim::plan::{PLAN_VERSION, Plan, SimulationDetailLevel, has_admission_workload};
-use sojourn_sim::record::{RedisRequestCounts, RequestCounts, RunOutcome};
-use sojourn_sim::{RunFailure, SimulationAborted};
+use sojourn_sim::internal::coverage::{AdmissionCoverage, FaultCoverage};
+use sojourn_sim::internal::plan::{PLAN_VERSION, Plan, SimulationDetailLevel, has_admission_workload};
+use sojourn_sim::internal::record::{RedisRequestCounts, RequestCounts, RunOutcome};
+use sojourn_sim::internal::{RunFailure, SimulationAborted};
 
 use crate::cli::plan_source::replay_command_for_seed;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use sojourn_sim::coverage::supported_fault_classes;
-use sojourn_sim::prose::{describe_runs_ended_by_clock_fault, format_count};
+use sojourn_sim::internal::coverage::supported_fault_classes;
+use sojourn_sim::internal::prose::{describe_runs_ended_by_clock_fault, format_count};
 
 use super::BatchStats;
 use crate::cli::output::Table;

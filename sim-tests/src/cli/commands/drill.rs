@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use sojourn_sim::drill::{ChaosDrill, DrillResults};
-use sojourn_sim::report::{DrillSummary, render_drill_page};
+use sojourn_sim::internal::drill::{ChaosDrill, DrillResults};
+use sojourn_sim::internal::report::{DrillSummary, render_drill_page};
 
 use crate::cli::args::OutageDrillArgs;
 use crate::cli::batch::{BatchEvent, ProgressDisplay, run_in_parallel};
@@ -21,7 +21,7 @@ pub(crate) fn run(args: &OutageDrillArgs) -> Result<(), CliError> {
     let end = args.seed_base.saturating_add(args.seeds);
     let work = |seed| {
         let plan = drill.plan_for_seed(seed);
-        sojourn_sim::run(&plan, true).map(|outcome| (plan, outcome))
+        sojourn_sim::internal::run(&plan, true).map(|outcome| (plan, outcome))
     };
     run_in_parallel(
         args.seed_base..end,
@@ -71,7 +71,8 @@ fn write_report(
 ) -> Result<(), CliError> {
     // Timelines are not retained across seeds, so repeat the run. It is deterministic.
     let plan = drill.plan_for_seed(seed);
-    let outcome = sojourn_sim::run(&plan, true).map_err(|error| CliError::CheckFailed(error.to_string()))?;
+    let outcome =
+        sojourn_sim::internal::run(&plan, true).map_err(|error| CliError::CheckFailed(error.to_string()))?;
     let replay = format!("sojourn-sim drill {} --seeds 1 --seed-base {seed}", file.display());
     super::report::save_html_page(path, &render_drill_page(&plan, &outcome, &replay, summary))
 }

@@ -8,7 +8,8 @@ use crate::cli::{output, plan_source};
 /// Runs one simulation and prints the hash of its events, even if an invariant was violated.
 pub(crate) fn run(args: &TraceHashArgs) -> Result<(), CliError> {
     let plan = plan_source::plan_from_args(&args.plan)?;
-    let outcome = sojourn_sim::run(&plan, false).map_err(|error| CliError::CheckFailed(error.to_string()))?;
+    let outcome =
+        sojourn_sim::internal::run(&plan, false).map_err(|error| CliError::CheckFailed(error.to_string()))?;
     output::print_line(format!("{:032x}", outcome.trace_hash));
     Ok(())
 }

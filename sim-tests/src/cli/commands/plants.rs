@@ -19,10 +19,14 @@ pub(crate) use self::detection::run;
 mod detection {
     use std::path::Path;
 
-    use sojourn_node::injected_bugs::InjectedBug;
-    use sojourn_sim::injected_bugs::{BugDetection, detail_level_that_exposes_bug, find_bug, search_for_bug};
-    use sojourn_sim::plan::{ALL_WORKLOADS_SCENARIO, SimulationDetailLevel, has_admission_workload};
-    use sojourn_sim::scenarios::{self, PlanSource, Scenario};
+    use sojourn_node::internal::model::injected_bugs::InjectedBug;
+    use sojourn_sim::internal::injected_bugs::{
+        BugDetection, detail_level_that_exposes_bug, find_bug, search_for_bug,
+    };
+    use sojourn_sim::internal::plan::{
+        ALL_WORKLOADS_SCENARIO, SimulationDetailLevel, has_admission_workload,
+    };
+    use sojourn_sim::internal::scenarios::{self, PlanSource, Scenario};
 
     use super::{CliError, InjectedBugsArgs};
     use crate::cli::batch::{BatchEvent, ProgressDisplay, run_in_parallel};

@@ -1,9 +1,9 @@
 //! `sojourn-sim replay`: runs one plan and describes the run in text.
 
-use sojourn_sim::RunFailure;
-use sojourn_sim::plan::Plan;
-use sojourn_sim::prose::{self, ClusterNames};
-use sojourn_sim::record::RunOutcome;
+use sojourn_sim::internal::RunFailure;
+use sojourn_sim::internal::plan::Plan;
+use sojourn_sim::internal::prose::{self, ClusterNames};
+use sojourn_sim::internal::record::RunOutcome;
 
 use crate::cli::args::ReplayArgs;
 use crate::cli::error::CliError;
@@ -17,7 +17,7 @@ pub(crate) fn run(args: &ReplayArgs) -> Result<(), CliError> {
     if let Some(filter) = &args.logs {
         node_logs::print_to_stderr(filter.clone());
     }
-    let outcome = sojourn_sim::run(&plan, args.verbose);
+    let outcome = sojourn_sim::internal::run(&plan, args.verbose);
     if let Ok(outcome) = &outcome {
         print_outcome(&plan, outcome);
     }

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use sojourn_sim::RunFailure;
-use sojourn_sim::plan::Plan;
-use sojourn_sim::record::RunOutcome;
+use sojourn_sim::internal::RunFailure;
+use sojourn_sim::internal::plan::Plan;
+use sojourn_sim::internal::record::RunOutcome;
 
 use crate::cli::args::ReportArgs;
 use crate::cli::error::CliError;
@@ -14,7 +14,7 @@ use crate::cli::{output, plan_source};
 /// then returns an error.
 pub(crate) fn run(args: &ReportArgs) -> Result<(), CliError> {
     let plan = plan_source::plan_from_args(&args.plan)?;
-    let outcome = sojourn_sim::run(&plan, true);
+    let outcome = sojourn_sim::internal::run(&plan, true);
     let failure = RunFailure::from_result(&plan, &outcome);
     let outcome = outcome.map_err(|error| CliError::CheckFailed(error.to_string()))?;
     write_run_report(&args.out, &plan, &outcome, &plan_source::replay_command_for_args(&args.plan, &plan))?;
@@ -36,7 +36,7 @@ pub(crate) fn write_run_report(
     outcome: &RunOutcome,
     replay: &str,
 ) -> Result<(), CliError> {
-    save_html_page(path, &sojourn_sim::report::render_run_page(plan, outcome, replay))
+    save_html_page(path, &sojourn_sim::internal::report::render_run_page(plan, outcome, replay))
 }
 
 /// Writes a rendered report to `path`, and prints the path.

@@ -1,7 +1,7 @@
 //! `sojourn-sim run`: simulates many seeds in parallel.
 
-use sojourn_sim::plan::{has_admission_workload, has_redis_workload};
-use sojourn_sim::prose::format_count;
+use sojourn_sim::internal::plan::{has_admission_workload, has_redis_workload};
+use sojourn_sim::internal::prose::format_count;
 
 use crate::cli::args::RunArgs;
 use crate::cli::batch::{BatchEvent, BatchStats, ProgressDisplay, run_in_parallel};
@@ -24,9 +24,9 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), CliError> {
     let mut progress = ProgressDisplay::new("seeds", total, args.plain);
     let work = |seed| {
         let plan = plan_source::plan_from_seed(seed, level, scenario)
-            .map_err(|error| sojourn_sim::SimulationAborted(error.to_string()))?;
+            .map_err(|error| sojourn_sim::internal::SimulationAborted(error.to_string()))?;
         // The admission coverage is read from the timeline.
-        sojourn_sim::run(&plan, has_admission_workload(&plan)).map(|outcome| (plan, outcome))
+        sojourn_sim::internal::run(&plan, has_admission_workload(&plan)).map(|outcome| (plan, outcome))
     };
     run_in_parallel(
         args.seed_base..end,

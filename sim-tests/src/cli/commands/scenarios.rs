@@ -1,6 +1,6 @@
 //! `sojourn-sim scenarios`: lists the named scenarios.
 
-use sojourn_sim::scenarios;
+use sojourn_sim::internal::scenarios;
 
 use crate::cli::error::CliError;
 use crate::cli::output::{self, Table};

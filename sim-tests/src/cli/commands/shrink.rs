@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use sojourn_sim::RunFailure;
-use sojourn_sim::plan::Plan;
-use sojourn_sim::prose::{self, format_count};
-use sojourn_sim::shrink::{ShrinkResult, shrink_plan};
+use sojourn_sim::internal::RunFailure;
+use sojourn_sim::internal::plan::Plan;
+use sojourn_sim::internal::prose::{self, format_count};
+use sojourn_sim::internal::shrink::{ShrinkResult, shrink_plan};
 
 use crate::cli::args::ShrinkArgs;
 use crate::cli::batch::ProgressDisplay;
@@ -43,7 +43,7 @@ pub(crate) fn run(args: &ShrinkArgs) -> Result<(), CliError> {
 }
 
 fn run_and_get_failure(plan: &Plan) -> Option<RunFailure> {
-    RunFailure::from_result(plan, &sojourn_sim::run(plan, false))
+    RunFailure::from_result(plan, &sojourn_sim::internal::run(plan, false))
 }
 
 fn shrink_with_progress(plan: Plan, invariant: &str, tries: u64) -> ShrinkResult {

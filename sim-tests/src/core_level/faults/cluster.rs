@@ -6,8 +6,8 @@ use sojourn_node::store::SimDisk;
 
 use super::{DiskBackup, ExpectedEffect, SimulatedWorld};
 use crate::core_level::node::SimMachine;
-use crate::plan::{Fault, NodeId};
-use crate::record::{DiskLoss, NodeState, RunEvent};
+use crate::internal::plan::{Fault, NodeId};
+use crate::internal::record::{DiskLoss, NodeState, RunEvent};
 
 /// How long the simulated operator waits before proposing a membership change again.
 pub(super) const OPERATOR_RETRY_INTERVAL_US: u64 = 12_000_000;

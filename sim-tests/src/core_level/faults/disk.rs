@@ -4,8 +4,8 @@ use sojourn_node::env::Rng;
 use sojourn_node::store::Tree;
 
 use super::{ExpectedEffect, SimulatedWorld};
-use crate::plan::{Fault, NodeId};
-use crate::record::{DiskLoss, RunEvent};
+use crate::internal::plan::{Fault, NodeId};
+use crate::internal::record::{DiskLoss, RunEvent};
 
 impl SimulatedWorld {
     /// Injects a disk fault. Returns `false` if `fault` is not a disk fault.

@@ -5,8 +5,8 @@ use sojourn_node::session::ReplicaId;
 
 use super::SimulatedWorld;
 use super::cluster::{MEMBERSHIP_CHANGE_POLL_INTERVAL_US, OPERATOR_RETRY_INTERVAL_US};
-use crate::plan::NodeId;
-use crate::record::RunEvent;
+use crate::internal::plan::NodeId;
+use crate::internal::record::RunEvent;
 
 impl SimulatedWorld {
     /// Returns whether `node` is active and its region has another active node.

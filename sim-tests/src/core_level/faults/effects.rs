@@ -1,8 +1,8 @@
 //! Detects whether a fault had an effect on a node.
 
 use super::SimulatedWorld;
-use crate::plan::NodeId;
-use crate::record::NodeState;
+use crate::internal::plan::NodeId;
+use crate::internal::record::NodeState;
 
 /// An observable condition that proves that an injected fault actually affected a node.
 #[derive(Clone, Copy, Debug)]

@@ -19,8 +19,8 @@ use self::effects::ExpectedEffect;
 use self::poison::LogEntryCorruptionTracker;
 pub(super) use self::poison::{FORGED_ENTRY_MARKER_ATTRIBUTE, contains_forged_entry_marker};
 use super::SimulatedWorld;
-use crate::plan::{Fault, NodeId, Plan, PlannedFault};
-use crate::record::{NodeState, RunEvent};
+use crate::internal::plan::{Fault, NodeId, Plan, PlannedFault};
+use crate::internal::record::{NodeState, RunEvent};
 
 /// The state of the plan's faults. Each fault is identified by its index in the plan.
 pub(super) struct FaultTracker {

@@ -2,7 +2,7 @@
 
 use super::SimulatedWorld;
 use crate::core_level::network::{NetworkFault, NetworkPartitionScope};
-use crate::plan::{Fault, NetworkPartitionMode};
+use crate::internal::plan::{Fault, NetworkPartitionMode};
 
 fn to_network_fault(fault: &Fault) -> Option<NetworkFault> {
     Some(match fault {

@@ -13,7 +13,7 @@ use super::SimulatedWorld;
 use crate::core_level::operations::{
     ClientRequest, ClientSessionTracker, RequestKind, build_create_request, send_request,
 };
-use crate::plan::SessionId;
+use crate::internal::plan::SessionId;
 
 /// The number of requests that one overload fault spreads over its duration. Each request reads or creates a
 /// session.

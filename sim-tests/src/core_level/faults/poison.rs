@@ -11,8 +11,8 @@ use sojourn_node::session::{DecodeLimits, Origin, Register, Session, SessionStat
 
 use super::SimulatedWorld;
 use crate::core_level::network::NetworkFault;
-use crate::plan::NodeId;
-use crate::record::RunEvent;
+use crate::internal::plan::NodeId;
+use crate::internal::record::RunEvent;
 
 /// The name of an attribute that the simulator adds to forged log entries. If a session contains this
 /// attribute, a node has accepted a forged entry.

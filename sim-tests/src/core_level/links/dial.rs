@@ -9,7 +9,7 @@ use sojourn_proto::replication::v1 as pb;
 use super::{ConnectionEnd, Frame, LinkConnection};
 use crate::core_level::node::parse_node_address;
 use crate::core_level::{SimulatedWorld, layout};
-use crate::plan::{Fault, NodeId};
+use crate::internal::plan::{Fault, NodeId};
 
 /// If a link stayed open for at least this many microseconds, the reconnect backoff is reset to its minimum.
 const LINK_UPTIME_TO_RESET_BACKOFF_US: u64 = 10_000_000;

@@ -20,8 +20,8 @@ use self::stream::FrameStream;
 use super::SimulatedWorld;
 use super::faults::contains_forged_entry_marker;
 use super::node::OpenLink;
-use crate::plan::NodeId;
-use crate::record::RunEvent;
+use crate::internal::plan::NodeId;
+use crate::internal::record::RunEvent;
 
 /// A unit of data sent over a connection.
 pub(super) enum Frame {

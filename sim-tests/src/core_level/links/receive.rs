@@ -8,7 +8,7 @@ use sojourn_node::session::{Dot, Partition};
 
 use super::Frame;
 use crate::core_level::SimulatedWorld;
-use crate::plan::NodeId;
+use crate::internal::plan::NodeId;
 
 impl SimulatedWorld {
     /// Processes the frames that one side of a connection has received. Stops when none are left, or when the

@@ -8,7 +8,7 @@ use sojourn_node::env::Rng;
 use super::{Frame, LinkConnection};
 use crate::core_level::SimulatedWorld;
 use crate::core_level::network::{NetworkFault, Reachability};
-use crate::plan::NetworkPartitionMode;
+use crate::internal::plan::NetworkPartitionMode;
 
 /// TCP's initial retransmission timeout.
 const INITIAL_RETRANSMIT_TIMEOUT_US: u64 = 200_000;

@@ -13,8 +13,8 @@ use super::id::session_id_to_hash;
 use super::request::{ClientRequest, build_request_for_action, encode_causal_token};
 use super::{ClientSessionTracker, send_request};
 use crate::core_level::SimulatedWorld;
-use crate::plan::{Action, CausalTokenChoice, Consistency, Durability, NodeId, PlannedOperation};
-use crate::record::{
+use crate::internal::plan::{Action, CausalTokenChoice, Consistency, Durability, NodeId, PlannedOperation};
+use crate::internal::record::{
     ObservedSessionState, RequestRejectionReason, RequestResult, RunEvent, SessionIdVersion,
 };
 

@@ -3,7 +3,7 @@
 
 use sojourn_node::session::SessionIdSecretHash;
 
-use crate::record::SessionIdVersion;
+use crate::internal::record::SessionIdVersion;
 
 /// Converts a simulated session ID to the ID hash that a session record stores. The conversion is reversible.
 pub(in crate::core_level) fn session_id_to_hash(id: SessionIdVersion) -> SessionIdSecretHash {

@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crdts::CvRDT;
 use sojourn_node::session::{Key, Partition, VersionVector};
 
+use crate::internal::plan::{Plan, SessionId};
+use crate::internal::record::SessionIdVersion;
 use crate::known_ids::KnownSessionIds;
-use crate::plan::{Plan, SessionId};
-use crate::record::SessionIdVersion;
 
 pub(super) use client::spawn_clients;
 pub(super) use request::{ClientRequest, RequestKind, build_create_request, encode_causal_token};

@@ -11,8 +11,8 @@ use sojourn_node::engine::{Changes, Update};
 use sojourn_node::session::{Partition, VersionVector};
 
 use super::id::session_id_to_hash;
-use crate::plan::{Action, LoginRpc, OidcClaim, PlannedPolicy, SessionId, SimClusterConfig};
-use crate::record::SessionIdVersion;
+use crate::internal::plan::{Action, LoginRpc, OidcClaim, PlannedPolicy, SessionId, SimClusterConfig};
+use crate::internal::record::SessionIdVersion;
 use crate::session_content::{REVOKE_REASON, changes_for_action, principal_name};
 
 /// A client request, as a node receives it.

@@ -10,8 +10,8 @@ use tokio::sync::oneshot;
 use super::request::ClientRequest;
 use super::serve::{NodeResponse, handle_request};
 use crate::core_level::{SimulatedWorld, layout};
-use crate::plan::NodeId;
-use crate::record::{RequestRejectionReason, RequestResult};
+use crate::internal::plan::NodeId;
+use crate::internal::record::{RequestRejectionReason, RequestResult};
 
 /// The result of sending a request to one node.
 enum AttemptResult {

@@ -21,8 +21,8 @@ use super::id::hash_to_session_id;
 use super::request::{ClientRequest, RequestKind};
 use crate::core_level::SimulatedWorld;
 use crate::core_level::node::NodeContext;
-use crate::plan::{NodeId, OidcClaim};
-use crate::record::{
+use crate::internal::plan::{NodeId, OidcClaim};
+use crate::internal::record::{
     ObservedSessionContent, ObservedSessionState, RequestRejectionReason, RequestResult, RunEvent,
 };
 use crate::session_content::{COUNTER_NAME, END_SESSION_REASON, SET_NAME, is_filler, to_observed_login};

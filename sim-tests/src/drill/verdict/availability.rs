@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::requests::CompletedRequest;
-use crate::drill::is_logout_probe_client;
-use crate::plan::Plan;
-use crate::prose::{ClusterNames, format_count as counted};
-use crate::record::{RequestRejectionReason, RequestResult};
+use crate::internal::drill::is_logout_probe_client;
+use crate::internal::plan::Plan;
+use crate::internal::prose::{ClusterNames, format_count as counted};
+use crate::internal::record::{RequestRejectionReason, RequestResult};
 
 /// The number of requests with each kind of result, and the highest latency of a served request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

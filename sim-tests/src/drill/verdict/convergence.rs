@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::plan::NodeId;
-use crate::record::{NodeState, RecordedSimulationPhase, RunEvent};
+use crate::internal::plan::NodeId;
+use crate::internal::record::{NodeState, RecordedSimulationPhase, RunEvent};
 
 /// Returns how long the replicas took to converge after all faults ended. They have converged when all
 /// running nodes report equal digests (content hashes).
@@ -62,7 +62,7 @@ fn digests_match<'a>(samples: impl Iterator<Item = &'a &'a BTreeMap<u16, u128>>)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::NodeSample;
+    use crate::internal::record::NodeSample;
 
     fn sample_event(node: u16, digest: u128) -> RunEvent {
         let sample = NodeSample { digests_by_partition: [(0, digest)].into(), ..NodeSample::default() };

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::requests::CompletedRequest;
-use crate::plan::{Action, Plan, SessionId};
-use crate::prose::{ClusterNames, format_count, format_duration_ms};
-use crate::record::{ObservedSessionState, RequestRejectionReason, RequestResult};
+use crate::internal::plan::{Action, Plan, SessionId};
+use crate::internal::prose::{ClusterNames, format_count, format_duration_ms};
+use crate::internal::record::{ObservedSessionState, RequestRejectionReason, RequestResult};
 
 /// How often, and for how long, sessions were still accepted after their logout, over all simulation runs.
 /// Logouts during a fault are counted separately from the others.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::record::{RecordedSimulationPhase, RunEvent};
+use crate::internal::record::{RecordedSimulationPhase, RunEvent};
 
 /// Returns a sentence with the average gossip bandwidth per node and the average number of connected peers,
 /// both measured at the end of the workload. Returns `None` for a simulation of only the core logic, which

@@ -12,12 +12,13 @@ use std::collections::BTreeMap;
 pub use availability::RequestStats;
 
 use self::exposure::AccessAfterLogoutReport;
-use crate::plan::Plan;
-use crate::prose::{
+use crate::SimulationAborted;
+use crate::internal::RunFailure;
+use crate::internal::plan::Plan;
+use crate::internal::prose::{
     ClusterNames, describe_fault, describe_runs_ended_by_clock_fault, format_count, format_duration_ms,
 };
-use crate::record::{RequestResult, RunEvent, RunOutcome};
-use crate::{RunFailure, SimulationAborted};
+use crate::internal::record::{RequestResult, RunEvent, RunOutcome};
 
 /// The combined results of all runs of a drill (a simulated outage), over all seeds.
 #[derive(Debug, Default)]

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::plan::{Plan, PlannedOperation};
-use crate::record::{RecordedSimulationPhase, RequestResult, RunEvent};
+use crate::internal::plan::{Plan, PlannedOperation};
+use crate::internal::record::{RecordedSimulationPhase, RequestResult, RunEvent};
 
 /// A planned request, together with its result and timing.
 pub(super) struct CompletedRequest<'a> {

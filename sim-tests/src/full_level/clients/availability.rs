@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{ClientContext, client_host_name};
 use crate::full_level::blackboard::SimulationPhase;
 use crate::full_level::direct_client::SingleNodeClient;
-use crate::record::RunEvent;
+use crate::internal::record::RunEvent;
 
 /// A separate namespace keeps these sessions out of the other invariants.
 const PROBE_NAMESPACE: &str = "availability";

@@ -9,7 +9,7 @@ use sojourn_node::env::{Rng, SeedableRng, StdRng};
 
 use super::redis::{RedisConnection, express_session_key};
 use super::{ClientContext, RETRY_INTERVAL, SimulationPhase};
-use crate::record::{RedisReply, RunEvent};
+use crate::internal::record::{RedisReply, RunEvent};
 
 /// The maximum time between a logout and the session save that races with it, in milliseconds.
 const LOGOUT_RACE_WINDOW_MS: u64 = 120;

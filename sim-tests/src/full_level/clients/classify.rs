@@ -8,8 +8,8 @@
 use sojourn_client::Error;
 use sojourn_node::status::REVOKE_REASON_METADATA_KEY;
 
-use crate::plan::Action;
-use crate::record::RequestRejectionReason;
+use crate::internal::plan::Action;
+use crate::internal::record::RequestRejectionReason;
 
 /// What a request's error implies about the request: it was rejected, was applied, or may have been applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

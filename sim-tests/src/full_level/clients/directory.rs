@@ -5,7 +5,7 @@ use sojourn_proto::directory::v1::{Policy, SessionSummary};
 
 use super::super::content::NAMESPACE;
 use super::request::{PlannedRequest, RequestSuccess, apply_write_options, idempotency_key_for};
-use crate::plan::{Durability, PlannedPolicy, Query};
+use crate::internal::plan::{Durability, PlannedPolicy, Query};
 use crate::session_content::{END_SESSION_REASON, principal_name};
 
 impl PlannedRequest<'_> {

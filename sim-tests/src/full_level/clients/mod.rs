@@ -34,12 +34,12 @@ use super::content::NAMESPACE;
 use super::direct_client::SingleNodeClient;
 use super::node::SimNode;
 use crate::env::{NetworkFaultLayer, SimNetwork};
-use crate::plan::{
+use crate::internal::plan::{
     Action, CausalTokenChoice, Consistency, Durability, FaultClass, NodeId, Plan, PlannedOperation,
     SessionId, SessionIdChoice, has_redis_workload,
 };
-use crate::record::{RequestResult, RunEvent, SessionIdVersion};
-use crate::recorder::SharedRecorder;
+use crate::internal::record::{RequestResult, RunEvent, SessionIdVersion};
+use crate::internal::recorder::SharedRecorder;
 use crate::retry_policy::{may_reach_several_nodes, may_retry_on_other_node};
 
 /// The delay before a client retries a failed step, such as connecting or resolving a replica ID.

@@ -7,8 +7,8 @@ use sojourn_proto::session::v1 as pb;
 
 use super::super::content::{NAMESPACE, to_client_changes, to_observed_content, to_proto_changes};
 use super::ClientContext;
-use crate::plan::{self, Action, LoginRpc, PlannedOperation};
-use crate::record::{ObservedSessionState, SessionIdVersion};
+use crate::internal::plan::{self, Action, LoginRpc, PlannedOperation};
+use crate::internal::record::{ObservedSessionState, SessionIdVersion};
 use crate::session_content::{REVOKE_REASON, changes_for_action};
 
 /// The data that a simulated client extracts from a successful response, such as the causal token and the

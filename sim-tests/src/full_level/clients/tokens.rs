@@ -10,8 +10,10 @@ use sojourn_client::{Error, SessionId as Secret};
 use super::super::content::NAMESPACE;
 use super::SimClient;
 use super::request::{PlannedRequest, RequestSuccess};
-use crate::plan::PlannedOperation;
-use crate::record::{ObservedLogin, RequestRejectionReason, RequestResult, RunEvent, SessionIdVersion};
+use crate::internal::plan::PlannedOperation;
+use crate::internal::record::{
+    ObservedLogin, RequestRejectionReason, RequestResult, RunEvent, SessionIdVersion,
+};
 use crate::session_content::to_observed_login;
 
 const AUDIENCE: &str = "api";

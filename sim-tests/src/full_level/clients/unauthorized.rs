@@ -11,8 +11,8 @@ use sojourn_client::{Changes, Client, Error, SessionId};
 use super::super::blackboard::SimulationPhase;
 use super::super::content::NAMESPACE;
 use super::{ClientContext, RETRY_INTERVAL};
-use crate::plan::Plan;
-use crate::record::RunEvent;
+use crate::internal::plan::Plan;
+use crate::internal::record::RunEvent;
 
 /// The name in the unauthorized client's certificate.
 pub(in crate::full_level) const UNAUTHORIZED_CLIENT_NAME: &str = "stranger";

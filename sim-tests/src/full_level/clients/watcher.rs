@@ -8,8 +8,8 @@ use sojourn_client::{Changed, WatchCursor, WatchEvent, WatchKind};
 use super::super::content::NAMESPACE;
 use super::ClientContext;
 use super::feed_pauses::{FeedPauses, open_feed};
-use crate::plan::{INITIAL_ATTRIBUTE, SessionId, operation_index_from_value};
-use crate::record::{FeedEvent, RunEvent};
+use crate::internal::plan::{INITIAL_ATTRIBUTE, SessionId, operation_index_from_value};
+use crate::internal::record::{FeedEvent, RunEvent};
 
 /// The random seed of the change feed client. It differs from the seeds of all other clients.
 const FEED_CLIENT_SEED: u64 = 0xfeed << 40;

@@ -8,8 +8,8 @@ use sojourn_node::store::Crash;
 use super::super::blackboard::AbsenceStage;
 use super::super::world::SimulatedWorld;
 use super::active_fault::{FaultFromClosures, MaybeActiveFault};
-use crate::plan::{Fault, NodeId};
-use crate::record::RunEvent;
+use crate::internal::plan::{Fault, NodeId};
+use crate::internal::record::RunEvent;
 use crate::run_error::SimulationAborted;
 
 const ABSENCE_MS: u64 = 120 * 24 * 3_600_000;

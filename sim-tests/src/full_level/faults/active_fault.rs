@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::super::node::SimNode;
 use super::super::world::SimulatedWorld;
-use crate::plan::NodeId;
+use crate::internal::plan::NodeId;
 use crate::run_error::SimulationAborted;
 
 /// Whether a fault is still active after a simulation step.

@@ -6,8 +6,8 @@ use super::super::config::INITIAL_GRPC_PORT;
 use super::super::node::SimNode;
 use super::super::world::SimulatedWorld;
 use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault};
-use crate::plan::NodeId;
-use crate::record::NodeState;
+use crate::internal::plan::NodeId;
+use crate::internal::record::NodeState;
 use crate::run_error::SimulationAborted;
 
 pub(super) fn inject_address_change(world: &mut SimulatedWorld, nodes: &[NodeId]) -> MaybeActiveFault {

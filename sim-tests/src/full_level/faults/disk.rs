@@ -11,8 +11,8 @@ use super::super::node::SimNode;
 use super::super::world::SimulatedWorld;
 use super::active_fault::{FaultFromClosures, MaybeActiveFault};
 use super::power::inject_power_loss;
-use crate::plan::{Fault, NodeId};
-use crate::record::{DiskLoss, RunEvent};
+use crate::internal::plan::{Fault, NodeId};
+use crate::internal::record::{DiskLoss, RunEvent};
 
 pub(super) fn inject_disk_fault(
     world: &mut SimulatedWorld,

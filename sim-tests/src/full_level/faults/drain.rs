@@ -10,8 +10,8 @@ use super::super::node::SimNode;
 use super::super::world::SimulatedWorld;
 use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault};
 use super::membership::reserve_node_for_removal;
-use crate::plan::Fault;
-use crate::record::{DiskLoss, NodeState, RunEvent};
+use crate::internal::plan::Fault;
+use crate::internal::record::{DiskLoss, NodeState, RunEvent};
 use crate::run_error::SimulationAborted;
 
 /// How long a removed node may take to exit.

@@ -10,8 +10,8 @@ use super::super::node::{ProcessState, SimNode};
 use super::super::world::{ClusterKeyChoice, SimulatedWorld};
 use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault};
 use super::membership::{NodeRemoval, replica_id_of_node};
-use crate::plan::{Fault, NodeId};
-use crate::record::{DiskLoss, NodeState, RunEvent};
+use crate::internal::plan::{Fault, NodeId};
+use crate::internal::record::{DiskLoss, NodeState, RunEvent};
 use crate::run_error::SimulationAborted;
 
 /// How long the cluster may take to reject an illegitimate node, such as a removed node or one with a cloned

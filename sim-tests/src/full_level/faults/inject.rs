@@ -3,7 +3,7 @@
 use super::active_fault::MaybeActiveFault;
 use super::{absence, address_change, disk, drain, fencing, membership, network, power, restore};
 use crate::full_level::world::SimulatedWorld;
-use crate::plan::Fault;
+use crate::internal::plan::Fault;
 use crate::run_error::SimulationAborted;
 
 /// Injects a planned fault by dispatching to the module for its kind.

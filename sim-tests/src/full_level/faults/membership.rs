@@ -9,8 +9,8 @@ use sojourn_node::store::{Crash, SimDisk};
 use super::super::node::SimNode;
 use super::super::world::{ClusterKeyChoice, SimulatedWorld};
 use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault};
-use crate::plan::{Fault, NodeId};
-use crate::record::{DiskLoss, NodeState, RunEvent};
+use crate::internal::plan::{Fault, NodeId};
+use crate::internal::record::{DiskLoss, NodeState, RunEvent};
 use crate::run_error::SimulationAborted;
 
 /// How long a draining node has to move its partitions to other nodes before it is removed from the cluster.

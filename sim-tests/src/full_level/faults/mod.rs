@@ -17,8 +17,8 @@ use std::collections::VecDeque;
 pub(super) use self::absence::{backdate_clocks, pass_absence};
 use self::active_fault::{ActiveFault, FaultProgress};
 use super::world::SimulatedWorld;
-use crate::plan::{FaultClass, Plan, PlannedFault};
-use crate::record::RunEvent;
+use crate::internal::plan::{FaultClass, Plan, PlannedFault};
+use crate::internal::record::RunEvent;
 use crate::run_error::SimulationAborted;
 
 const REMOVAL_RETRY_MS: u64 = 500;

@@ -3,7 +3,7 @@
 use super::super::world::SimulatedWorld;
 use super::active_fault::{FaultFromClosures, MaybeActiveFault};
 use crate::env::{DirectedLink, HostId, LinkEffect};
-use crate::plan::{Fault, NetworkPartitionMode, NodeId};
+use crate::internal::plan::{Fault, NetworkPartitionMode, NodeId};
 
 pub(super) fn inject_network_fault(
     world: &mut SimulatedWorld,

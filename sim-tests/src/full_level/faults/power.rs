@@ -9,8 +9,8 @@ use super::super::world::SimulatedWorld;
 use super::active_fault::{ActiveFault, FaultFromClosures, FaultProgress, MaybeActiveFault};
 use super::network::links_between;
 use crate::env::LinkEffect;
-use crate::plan::{Fault, NodeId};
-use crate::record::NodeState;
+use crate::internal::plan::{Fault, NodeId};
+use crate::internal::record::NodeState;
 use crate::run_error::SimulationAborted;
 
 /// How long a rolling restart waits for one node to stop and become ready again, before it continues with the

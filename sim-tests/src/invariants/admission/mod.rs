@@ -4,11 +4,11 @@
 mod tests;
 
 use super::Invariant;
+use crate::internal::plan::admission::{AdmissionAction, Logout, RaceSession};
+use crate::internal::prose::describe_admission_event;
+use crate::internal::record::{AdmissionOutcome, RunEvent};
 use crate::oracle::Oracle;
 use crate::oracle::admission::AdmissionRequest;
-use crate::plan::admission::{AdmissionAction, Logout, RaceSession};
-use crate::prose::describe_admission_event;
-use crate::record::{AdmissionOutcome, RunEvent};
 use crate::session_content::principal_name;
 
 /// Checks each response about a session against one guarantee.

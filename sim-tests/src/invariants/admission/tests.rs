@@ -1,10 +1,12 @@
 use super::AdmissionInvariant::{self, FinalLogouts, NoFalseLogouts, OneUser};
+use crate::internal::plan::NodeId;
+use crate::internal::plan::admission::AdmissionAction::{
+    self, Adopt, Check, Export, Get, LogIn, LogOut, Restore,
+};
+use crate::internal::plan::admission::{LoginSource, Logout, PREVIOUS_CLUSTER, RaceSession};
+use crate::internal::record::AdmissionOutcome::{self, NotFound, Succeeded};
+use crate::internal::record::{AdmissionEvent, AdmissionResponse, RunEvent};
 use crate::invariants::testing::TestRun;
-use crate::plan::NodeId;
-use crate::plan::admission::AdmissionAction::{self, Adopt, Check, Export, Get, LogIn, LogOut, Restore};
-use crate::plan::admission::{LoginSource, Logout, PREVIOUS_CLUSTER, RaceSession};
-use crate::record::AdmissionOutcome::{self, NotFound, Succeeded};
-use crate::record::{AdmissionEvent, AdmissionResponse, RunEvent};
 
 type Exchange = (NodeId, AdmissionAction, AdmissionOutcome);
 

@@ -6,7 +6,7 @@ use super::ClusterHealthHistory;
 use super::clocks::overlapping_shifts_ms;
 use super::impairments::{Impairment, blocks_traffic};
 use super::timeline::InjectedFault;
-use crate::plan::{Fault, FaultClass, MinorityPolicy, NodeId};
+use crate::internal::plan::{Fault, FaultClass, MinorityPolicy, NodeId};
 
 /// How long one bad node may disturb its region.
 const FAILOVER_US_MAX: u64 = 2_000_000;
@@ -73,10 +73,17 @@ impl ClusterHealthHistory {
                 return None;
             }
             candidates.retain(|candidate| impairment.affects(*candidate));
-            link_ends
-                .retain(|end| impairment.affects(*end) || matches!(impairment, Impairment::LostWrites(_)));
+            let is_over = match *impairment {
+                Impairment::LostWrites(_) => true,
+                Impairment::CutLink(a, b) => !self.faults.iter().any(|injected| {
+                    injected.span.overlaps(from_us, until_us)
+                        && (blocks_traffic(&injected.fault, a, b) || blocks_traffic(&injected.fault, b, a))
+                }),
+                _ => false,
+            };
+            link_ends.retain(|end| is_over || impairment.affects(*end));
         }
-        // That a running node once lost data does not show which end of a failed link is at fault.
+        // That a running node once lost data or another link does not show which end of a failed link is at fault.
         if link_ends.len() == 2 && !candidates.is_empty() {
             return Some(link_ends);
         }

@@ -2,7 +2,7 @@
 
 use super::time_span::TimeSpan;
 use super::timeline::InjectedFault;
-use crate::plan::{Fault, NodeId, SimClusterConfig};
+use crate::internal::plan::{Fault, NodeId, SimClusterConfig};
 
 /// A period in which a clock may be further from true time than half of `clock_offset_ms_max`.
 pub(super) struct ClockError {

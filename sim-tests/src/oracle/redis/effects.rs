@@ -4,8 +4,8 @@
 //! member, or one of two keys that are written together.
 
 use super::RedisOperation;
-use crate::plan::redis::{ELEMENTS_PER_HASH_OR_SET, KeyKind, WorkloadCommand};
-use crate::record::RedisReply;
+use crate::internal::plan::redis::{ELEMENTS_PER_HASH_OR_SET, KeyKind, WorkloadCommand};
+use crate::internal::record::RedisReply;
 
 /// The value of a Redis string, hash field or set member, or `None` if it is absent. Each test request writes
 /// its own request ID as the value.

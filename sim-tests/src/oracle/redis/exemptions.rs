@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::impairments::{Impairment, RegionHistory};
 use super::time_span::TimeSpan;
-use crate::plan::{MinorityPolicy, NodeId, SimClusterConfig};
+use crate::internal::plan::{MinorityPolicy, NodeId, SimClusterConfig};
 
 /// Returns the periods in which an exception applies to `region`.
 pub(super) fn exempt_periods(region: &RegionHistory, shape: &SimClusterConfig) -> Vec<TimeSpan> {

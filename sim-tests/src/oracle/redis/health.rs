@@ -6,7 +6,7 @@ use super::exemptions::exempt_periods;
 use super::impairments::{RegionHistory, isolations};
 use super::time_span::TimeSpan;
 use super::timeline::{InjectedFault, Timeline};
-use crate::plan::{FaultClass, NodeId, Plan, SimClusterConfig};
+use crate::internal::plan::{FaultClass, NodeId, Plan, SimClusterConfig};
 
 /// How long timestamps may still reflect a wrong clock after it is corrected, beyond the time that it was ahead.
 const CLOCK_RECOVERY_US_MAX: u64 = 2_000_000;

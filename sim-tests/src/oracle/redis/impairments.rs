@@ -7,8 +7,8 @@ use super::END_OF_TIME;
 use super::clocks::ClockError;
 use super::time_span::TimeSpan;
 use super::timeline::{InjectedFault, Timeline};
-use crate::plan::{Fault, NodeId, Plan};
-use crate::record::{DiskLoss, NodeState, RunEvent};
+use crate::internal::plan::{Fault, NodeId, Plan};
+use crate::internal::record::{DiskLoss, NodeState, RunEvent};
 
 /// How long a link may take to reconnect after a network fault ends.
 const RECONNECT_DELAY_US_MAX: u64 = 10_000_000;

@@ -18,8 +18,10 @@ pub(crate) use self::health::ClusterHealthHistory;
 use self::timeline::Timeline;
 pub(crate) use self::versions::KeyHistory;
 use super::Oracle;
-use crate::plan::redis::{WorkloadCommand, WorkloadKey};
-use crate::record::{RecordedSimulationPhase, RedisReply, RedisRequest, RedisRequestCounts, RunEvent};
+use crate::internal::plan::redis::{WorkloadCommand, WorkloadKey};
+use crate::internal::record::{
+    RecordedSimulationPhase, RedisReply, RedisRequest, RedisRequestCounts, RunEvent,
+};
 
 /// A point in time during a run. Many events have the same simulated time, so `event_sequence_number`
 /// determines their order.

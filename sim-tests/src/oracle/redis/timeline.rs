@@ -2,8 +2,8 @@
 
 use super::END_OF_TIME;
 use super::time_span::TimeSpan;
-use crate::plan::{Fault, NodeId, Plan};
-use crate::record::{NodeState, RunEvent};
+use crate::internal::plan::{Fault, NodeId, Plan};
+use crate::internal::record::{NodeState, RunEvent};
 
 /// A fault that was injected.
 pub(super) struct InjectedFault {

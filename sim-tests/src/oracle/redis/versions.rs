@@ -6,9 +6,9 @@
 
 use super::effects::{self, ObservedValue, RedisElementValue};
 use super::{ClusterHealthHistory, RedisOperation};
+use crate::internal::plan::redis::{KeyKind, WorkloadCommand, WorkloadKey};
+use crate::internal::record::RedisReply;
 use crate::oracle::{Oracle, WritePersistence};
-use crate::plan::redis::{KeyKind, WorkloadCommand, WorkloadKey};
-use crate::record::RedisReply;
 
 /// How long a node may keep processing a pipeline after its client has stopped waiting.
 const ABANDONED_REQUEST_DURATION_US_MAX: u64 = 30_000_000;

@@ -4,7 +4,7 @@
 use std::ops::RangeInclusive;
 
 use super::NetworkPartitionMode;
-use crate::plan::NodeId;
+use crate::internal::plan::NodeId;
 
 /// Supplies the parameters of one fault, either at random or from a TOML file that describes an outage (a
 /// drill). The methods are called in the order in which the `faults!` table lists the parameters.

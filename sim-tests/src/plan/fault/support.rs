@@ -1,7 +1,7 @@
 //! Defines which fault classes each simulation level supports.
 
 use super::FaultClass;
-use crate::plan::SimulationDetailLevel;
+use crate::internal::plan::SimulationDetailLevel;
 
 /// The fault classes that cannot be injected when only the nodes' core logic is simulated, each with the
 /// reason.

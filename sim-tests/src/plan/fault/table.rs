@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{FaultParameterSource, NetworkPartitionMode};
-use crate::plan::NodeId;
+use crate::internal::plan::NodeId;
 
 /// Generates the [`Fault`] and [`FaultClass`] enums from a table with one row per kind of fault.
 ///

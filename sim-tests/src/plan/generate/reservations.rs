@@ -82,7 +82,7 @@ fn destroys_nodes_permanently(fault: &Fault) -> bool {
 mod tests {
     use super::super::generate_simulation_plan;
     use super::*;
-    use crate::plan::SimulationDetailLevel;
+    use crate::internal::plan::SimulationDetailLevel;
 
     fn planned_fault(start_at_ms: u64, lasts_ms: u64, fault: Fault) -> PlannedFault {
         PlannedFault { start_at_ms, lasts_ms, fault }

@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 use std::mem::discriminant;
 
 use super::generate_simulation_plan;
-use crate::plan::{
+use crate::internal::plan::{
     Action, CausalTokenChoice, Fault, FaultClass, LoginRpc, NodeId, OidcClaim, Plan, PlannedPolicy,
     Privileges, SessionIdChoice, SimulationDetailLevel, supported_fault_classes,
 };

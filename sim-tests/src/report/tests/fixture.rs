@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::plan::{
+use crate::internal::plan::{
     Action, CausalTokenChoice, Consistency, Durability, Fault, LatencyRange, MinorityPolicy,
     NetworkPartitionMode, NodeId, Plan, PlannedFault, PlannedOperation, SessionId, SessionIdChoice,
     SimClusterConfig, SimRegionConfig, SimulationDetailLevel,
 };
-use crate::record::{
+use crate::internal::record::{
     DiskLoss, NodeSample, NodeState, ObservedSessionContent, ObservedSessionState, RecordedSimulationPhase,
     RequestCounts, RequestRejectionReason, RequestResult, RunEvent, RunOutcome, SessionIdVersion, Violation,
 };

@@ -8,9 +8,9 @@ use fixture::{example_plan, failing_outcome, huge_run, passing_outcome};
 use super::drill_summary::shift_times_to_workload_start;
 use super::{DrillSummary, render_drill_page};
 
-use crate::plan::{NodeId, Plan};
-use crate::prose::ClusterNames;
-use crate::record::{RecordedSimulationPhase, RunEvent, RunOutcome};
+use crate::internal::plan::{NodeId, Plan};
+use crate::internal::prose::ClusterNames;
+use crate::internal::record::{RecordedSimulationPhase, RunEvent, RunOutcome};
 
 const REPLAY_COMMAND: &str = "sojourn-sim replay 4711 --scenario <any>";
 

@@ -4,7 +4,7 @@
 //! add an entry to [`REGRESSIONS`] that names the plan and describes the bug.
 
 use super::{PlanSource, Scenario};
-use crate::plan::SimulationDetailLevel;
+use crate::internal::plan::SimulationDetailLevel;
 
 /// A regression test that replays a simulation that once violated an invariant. It stores the scenario, the
 /// random seed, and whether to simulate the full server or only the core logic.

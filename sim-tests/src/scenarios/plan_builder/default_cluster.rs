@@ -2,7 +2,9 @@
 
 use sojourn_node::env::{Rng, StdRng};
 
-use crate::plan::{LatencyRange, MinorityPolicy, SimClusterConfig, SimRegionConfig, SimulationDetailLevel};
+use crate::internal::plan::{
+    LatencyRange, MinorityPolicy, SimClusterConfig, SimRegionConfig, SimulationDetailLevel,
+};
 
 /// The time limit for the replicas to converge after a scenario's faults end.
 pub(super) const CONVERGENCE_TIMEOUT_MS: u64 = 60_000;

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use sojourn_node::env::{Rng, SeedableRng, StdRng};
 
-use crate::plan::{
+use crate::internal::plan::{
     Action, CausalTokenChoice, Consistency, Durability, Fault, NetworkPartitionMode, NodeId, PLAN_VERSION,
     Plan, PlannedFault, PlannedOperation, SessionId, SessionIdChoice, SimClusterConfig,
     SimulationDetailLevel,

@@ -1,7 +1,7 @@
 //! Adds sessions and a background workload to a scenario.
 
 use super::PlanBuilder;
-use crate::plan::{
+use crate::internal::plan::{
     Action, CausalTokenChoice, Consistency, Durability, MinorityPolicy, PlannedOperation, SessionId,
     SessionIdChoice, SimulationDetailLevel,
 };
@@ -17,7 +17,7 @@ const ROTATION_GRACE_MS: u32 = 5_000;
 impl PlanBuilder {
     /// Adds a session that a random client in `region` creates at the start of the run. The background
     /// workload does not use this session.
-    pub(in crate::scenarios) fn create_session_in_region(&mut self, region: u16) -> SessionId {
+    pub(in crate::internal::scenarios) fn create_session_in_region(&mut self, region: u16) -> SessionId {
         let client = self.random_client_in_region(region);
         let at_ms = self.random_in_range(0..SESSION_CREATION_WINDOW_MS);
         self.create_session_at(client, at_ms)
@@ -25,7 +25,7 @@ impl PlanBuilder {
 
     /// Adds random requests from all regions to a shared set of sessions, spread over the time in which
     /// faults are injected. A few of the requests are logouts.
-    pub(in crate::scenarios) fn add_background_workload(&mut self) {
+    pub(in crate::internal::scenarios) fn add_background_workload(&mut self) {
         let (sessions, request_count) = match self.plan.level {
             SimulationDetailLevel::Core => (12, 150),
             SimulationDetailLevel::FullStack => (8, 80),
@@ -42,7 +42,7 @@ impl PlanBuilder {
 
     /// Shortens the run, and fills it with enough requests to expose a brief inconsistency. Minorities stop serving,
     /// so that no network partition excuses one.
-    pub(in crate::scenarios) fn add_short_dense_workload(&mut self) {
+    pub(in crate::internal::scenarios) fn add_short_dense_workload(&mut self) {
         self.plan.chaos_duration_ms = 14_000;
         self.plan.shape.steady_load_interval_ms = Some(150);
         self.plan.shape.minority = MinorityPolicy::Stop;
@@ -50,13 +50,13 @@ impl PlanBuilder {
     }
 
     /// Adds a session that a client in a random region creates at the start of the run.
-    pub(in crate::scenarios) fn create_session_in_random_region(&mut self) -> SessionId {
+    pub(in crate::internal::scenarios) fn create_session_in_random_region(&mut self) -> SessionId {
         let region = self.random_region();
         self.create_session_in_region(region)
     }
 
     /// Adds a session that `client` creates at `at_ms`.
-    pub(in crate::scenarios) fn create_session_at(&mut self, client: u16, at_ms: u64) -> SessionId {
+    pub(in crate::internal::scenarios) fn create_session_at(&mut self, client: u16, at_ms: u64) -> SessionId {
         let session = SessionId(self.plan.shape.session_count);
         self.plan.shape.session_count += 1;
         self.begin_step_at_ms(at_ms).send_with_client_causal_token(client, session, Action::Create);

@@ -6,7 +6,7 @@ mod text;
 use std::io::ErrorKind;
 
 use sojourn_client::{WatchCursor, WatchEntry};
-use sojourn_forward::json::entry_to_json;
+use sojourn_forward::internal::json::entry_to_json;
 use sojourn_forward::{BatchReader, CursorFile};
 use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;

@@ -1,7 +1,7 @@
 //! Formats change feed events as text.
 
 use sojourn_client::{Changed, Session, SetChange, WatchEntry, WatchKind};
-use sojourn_forward::json::to_hex;
+use sojourn_forward::internal::json::to_hex;
 
 use crate::commands::session_format;
 use crate::time_format::format_rfc3339;
@@ -110,7 +110,7 @@ fn describe_state(session: &Session) -> String {
 #[cfg(test)]
 mod tests {
     use sojourn_client::{AttributeChange, CounterChange, Value, WatchEvent};
-    use sojourn_forward::json::entry_to_json;
+    use sojourn_forward::internal::json::entry_to_json;
     use sojourn_toolkit::output::escape_for_terminal;
 
     use super::*;

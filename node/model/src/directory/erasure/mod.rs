@@ -1,4 +1,4 @@
-//! Unstable. Erasures: global logouts after which every node removes the principal's data.
+//! Erasures: global logouts after which every node removes the principal's data.
 //!
 //! An erasure is stored in the principal's logout record. Instead of the name, that record then has a hash for the
 //! change feed, and the keys of the session lists, which could otherwise be derived only from the name.

@@ -1,4 +1,4 @@
-//! Unstable. Keeps a backup's policy, which may be outdated, from ending the sessions that the cluster already has.
+//! Keeps a backup's policy, which may be outdated, from ending the sessions that the cluster already has.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 

@@ -341,7 +341,6 @@ fn parse_setting(value: &Value) -> Option<u64> {
 
 #[doc(hidden)]
 pub mod history;
-#[doc(hidden)]
-pub mod imported;
+pub(crate) mod imported;
 #[cfg(test)]
 mod tests;

@@ -15,8 +15,7 @@ use crate::session::varint::{read_varint, write_varint};
 /// No record has this version. The prefix repeats the revoked flag, by which replication sets priorities.
 const PREFIX_FLAGS: u8 = 0xf0;
 
-/// Unstable. What a log entry says about the record that it was applied to.
-#[doc(hidden)]
+/// What a log entry says about the record that it was applied to.
 #[derive(Clone, PartialEq, Eq)]
 pub struct EndingPrefix<'e> {
     /// Empty if the record had no login.
@@ -26,6 +25,7 @@ pub struct EndingPrefix<'e> {
 }
 
 impl<'e> EndingPrefix<'e> {
+    /// Returns the log entry for an encoded fragment.
     #[must_use]
     pub fn prepend_to(&self, fragment: &[u8]) -> Bytes {
         let mut out = Vec::with_capacity(fragment.len() + self.principal.len() + self.replaced.len() + 5);

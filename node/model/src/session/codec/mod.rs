@@ -25,7 +25,7 @@
 
 mod decode;
 mod encode;
-mod ending;
+pub(crate) mod ending;
 mod error;
 pub mod excerpt;
 mod header;
@@ -43,8 +43,7 @@ pub(super) use self::origins::for_each_origin;
 use bytes::Bytes;
 
 pub(crate) use decode::{Decoder, SortedFieldNameReader, name_equals};
-#[doc(hidden)]
-pub use ending::EndingPrefix;
+pub(crate) use ending::EndingPrefix;
 pub use error::DecodeError;
 pub use excerpt::UndecodedSessionFieldCounts;
 pub use header::{RecordHeader, is_revocation, read_header};

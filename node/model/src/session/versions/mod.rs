@@ -1,4 +1,4 @@
-//! Unstable. Merges the versions that several exports have of one record, and selects those that a restore needs.
+//! Merges the versions that several exports have of one record, and selects those that a restore needs.
 //!
 //! A node does not store a tombstone past its retention period, so it would accept an older live version afterward. It
 //! also accepts only records that a node has authenticated, so a restore cannot send the merged state itself.

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_model::session::view::SessionFieldView;
 use sojourn_model::session::{DecodeLimits, RedisKeyGeneration, SessionView};
+use sojourn_service::internal::shards::{BRANCHES_SET, SCORED_MEMBERS_SET};
 use sojourn_service::service::keys::REDIS_SET_STORAGE_NAME;
-use sojourn_service::service::keys::shards::{BRANCHES_SET, SCORED_MEMBERS_SET};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(super) const SHARDS_PER_BRANCH: u8 = 16;

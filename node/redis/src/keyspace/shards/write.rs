@@ -13,9 +13,7 @@ use sojourn_model::command::{
     TtlChange,
 };
 use sojourn_model::session::retention::UNLIMITED_TIMEOUT_MS;
-use sojourn_service::service::keys::shards::{
-    BRANCHES_SET, EMPTY_HINT_SET, ROOT_LINK_SET, SCORED_MEMBERS_SET,
-};
+use sojourn_service::internal::shards::{BRANCHES_SET, EMPTY_HINT_SET, ROOT_LINK_SET, SCORED_MEMBERS_SET};
 use sojourn_service::service::keys::{KeyRequestContext, REDIS_SET_STORAGE_NAME};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 

@@ -21,8 +21,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sojourn_base::env::ClockReading;
+use sojourn_model::internal::is_older_than_retention;
 use sojourn_model::session::ReplicaId;
-use sojourn_model::session::retention::is_older_than_retention;
 use sojourn_storage::engine::{ClockSkewCheckResult, ClockState};
 
 /// The limits against which a node checks its wall clock. They come from the node's configuration and disk,

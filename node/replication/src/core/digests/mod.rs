@@ -5,6 +5,9 @@
 //! records. Peers with equal vectors therefore also compare digests. If a partition's digests keep differing,
 //! each peer requests a transfer from the other, so both end up with the merged records.
 //!
+//! Under steady writes, the vectors of all partitions are never equal at the same time. Peers then exchange *samples*, and
+//! compare each partition that has no write in flight between them.
+//!
 //! Digests also differ briefly because each replica deletes expired records by its own clock. A transfer that
 //! changes nothing therefore doubles the delay before the next one.
 
@@ -12,9 +15,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sojourn_model::session::{Partition, ReplicaId};
+use sojourn_proto::replication::v1::DigestSample;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{EventContext, LocalStorageView, PeerControlMessage, ReplicationCore, SharedPartitionHashes};
+use super::{
+    EventContext, LocalStorageView, PeerControlMessage, RegionMessage, ReplicationCore, SharedPartitionHashes,
+};
+use crate::vectors;
 
 /// A hash of all records in each partition, by partition.
 pub(crate) type PartitionDigests = BTreeMap<Partition, u128>;
@@ -43,10 +50,10 @@ pub(super) struct DigestMismatch {
 /// that changed nothing so that the next one can back off.
 #[derive(Clone, Copy, Default)]
 pub(super) struct PartitionRepairState {
-    /// The hash of the partition's local records when the repair was requested, which later shows whether the
-    /// repair changed anything. `None` if no repair is pending.
-    digest_before_transfer: Option<u128>,
-    /// The number of consecutive repair transfers that changed nothing.
+    /// The partition when the repair was requested, which later shows whether the repair changed anything. `None` if
+    /// no repair is pending.
+    before_transfer: Option<DigestSample>,
+    /// The number of consecutive repair transfers that are not known to have changed anything.
     consecutive_no_op_transfers: u32,
 }
 
@@ -97,8 +104,7 @@ impl ReplicationCore {
             .digest_mismatches
             .iter()
             .filter(|(_, difference)| difference.observation_count >= DIGEST_MISMATCHES_BEFORE_REPAIR);
-        let repairs =
-            self.anti_entropy_repairs.iter().filter(|(_, repair)| repair.digest_before_transfer.is_some());
+        let repairs = self.anti_entropy_repairs.iter().filter(|(_, repair)| repair.before_transfer.is_some());
         let differing =
             lasting.map(|((_, partition), _)| *partition).chain(repairs.map(|(partition, _)| *partition));
         differing.collect::<BTreeSet<_>>().len()
@@ -118,20 +124,70 @@ impl ReplicationCore {
         context: &mut EventContext<'_>,
     ) {
         for (partition, local_digest) in self.digests_of_shared_partitions(from, context.local_state) {
-            let mismatch_key = (from, partition);
             if peer_digests.get(&partition).is_none_or(|peer_digests| *peer_digests == local_digest) {
-                self.digest_mismatches.remove(&mismatch_key);
-                continue;
-            }
-            let new_mismatch = DigestMismatch { first_observed_at: context.now, observation_count: 0 };
-            let mismatch = self.digest_mismatches.entry(mismatch_key).or_insert(new_mismatch);
-            mismatch.observation_count = mismatch.observation_count.saturating_add(1);
-            let mismatch = *mismatch;
-            if self.is_repair_due(partition, mismatch, context.now) {
-                self.queue_repair(partition, from, local_digest);
+                self.digest_mismatches.remove(&(from, partition));
+            } else {
+                self.record_mismatch(from, partition, context);
             }
         }
         self.start_queued_transfers(context);
+    }
+
+    /// Samples the shared partitions for a peer whose version vectors differ, at most once per repair delay.
+    pub(super) fn send_digest_samples(&mut self, to: ReplicaId, context: &EventContext<'_>) {
+        let Some(peer) = self.peers.get_mut(&to) else { return };
+        let interval = Duration::from_millis(self.config.gossip_stall_ms) * STALL_TIMEOUTS_BEFORE_REPAIR;
+        let Some(link) = peer.link.as_mut().filter(|link| context.now >= link.sampled_at + interval) else {
+            return;
+        };
+        link.sampled_at = context.now;
+        let samples =
+            peer.shared_partitions.iter().map(|partition| sample(*partition, context.local_state)).collect();
+        self.region_sync.outbox.push((to, RegionMessage::DigestSamples(samples)));
+    }
+
+    pub(super) fn on_digest_samples(
+        &mut self,
+        from: ReplicaId,
+        samples: &[DigestSample],
+        context: &mut EventContext<'_>,
+    ) {
+        let samples: BTreeMap<u32, &DigestSample> = samples.iter().map(|it| (it.partition, it)).collect();
+        for partition in self.peers.get(&from).map(|peer| peer.shared_partitions.clone()).unwrap_or_default()
+        {
+            let ours = sample(partition, context.local_state);
+            let Some(theirs) = samples.get(&ours.partition).filter(|it| it.vector_hash == ours.vector_hash)
+            else {
+                continue;
+            };
+            if theirs.digest != ours.digest {
+                self.record_mismatch(from, partition, context);
+            } else if self.digest_mismatches.remove(&(from, partition)).is_some()
+                && self.digest_mismatches.keys().all(|(_, other)| *other != partition)
+            {
+                self.anti_entropy_repairs.remove(&partition);
+            }
+        }
+        self.start_queued_transfers(context);
+    }
+
+    fn record_mismatch(&mut self, from: ReplicaId, partition: Partition, context: &EventContext<'_>) {
+        let new_mismatch = DigestMismatch { first_observed_at: context.now, observation_count: 0 };
+        let mismatch = self.digest_mismatches.entry((from, partition)).or_insert(new_mismatch);
+        mismatch.observation_count = mismatch.observation_count.saturating_add(1);
+        let mismatch = *mismatch;
+        if !self.is_repair_due(partition, mismatch, context.now)
+            || self.source_peer_by_incoming_partition.contains_key(&partition)
+        {
+            return;
+        }
+        self.digest_mismatches.retain(|(_, other), _| *other != partition);
+        // The partition counts as differing until a comparison succeeds. A futile repair must not restart an alert.
+        self.digest_mismatches
+            .insert((from, partition), DigestMismatch { first_observed_at: context.now, ..mismatch });
+        self.anti_entropy_repairs.entry(partition).or_default().before_transfer =
+            Some(sample(partition, context.local_state));
+        self.queued_transfer_sources.entry(partition).or_insert(from);
     }
 
     fn is_repair_due(&self, partition: Partition, mismatch: DigestMismatch, now: Duration) -> bool {
@@ -143,20 +199,11 @@ impl ReplicationCore {
             && now.saturating_sub(mismatch.first_observed_at) >= delay
     }
 
-    fn queue_repair(&mut self, partition: Partition, from: ReplicaId, digest: u128) {
-        if self.source_peer_by_incoming_partition.contains_key(&partition) {
-            return;
-        }
-        self.digest_mismatches.retain(|(_, other), _| *other != partition);
-        self.anti_entropy_repairs.entry(partition).or_default().digest_before_transfer = Some(digest);
-        self.queued_transfer_sources.entry(partition).or_insert(from);
-    }
-
     /// Cancels a partition's queued repair after the peer to copy from has disconnected. The records are
     /// compared again when the peer reconnects.
     pub(super) fn cancel_repair(&mut self, partition: Partition) {
         if let Some(repair) = self.anti_entropy_repairs.get_mut(&partition) {
-            repair.digest_before_transfer = None;
+            repair.before_transfer = None;
         }
     }
 
@@ -164,14 +211,23 @@ impl ReplicationCore {
     /// changed nothing, and is reset otherwise. Does nothing if no repair was pending.
     pub(super) fn record_repair_result(&mut self, partition: Partition, local_state: &dyn LocalStorageView) {
         let Some(repair) = self.anti_entropy_repairs.get_mut(&partition) else { return };
-        match repair.digest_before_transfer.take() {
-            Some(before) if local_state.digest(partition) == before => {
+        let after = sample(partition, local_state);
+        match repair.before_transfer.take() {
+            // Concurrent writes hide the result. The next equal sample resets the backoff then.
+            Some(before) if after.digest == before.digest || after.vector_hash != before.vector_hash => {
                 repair.consecutive_no_op_transfers += 1
             }
             Some(_) => drop(self.anti_entropy_repairs.remove(&partition)),
             None => {}
         }
     }
+}
+
+fn sample(partition: Partition, local_state: &dyn LocalStorageView) -> DigestSample {
+    // A write between the two reads then changes the vector, which the peer has probably not reached.
+    let digest = local_state.digest(partition) as u64;
+    let vector_hash = vectors::hash(&[(partition, local_state.vector(partition))].into()) as u64;
+    DigestSample { partition: partition.0.into(), vector_hash, digest }
 }
 
 fn combine_partition_digests(digests: &PartitionDigests) -> u128 {

@@ -106,3 +106,21 @@ fn ineffective_repairs_back_off_exponentially() {
     assert!(spent[0] >= 2, "the repair must be retried: {spent:?}");
     assert!(spent[0] <= 12 && spent[2] <= 1, "repair retries must back off: {spent:?}");
 }
+
+#[test]
+fn finds_and_repairs_a_difference_while_writes_are_always_in_flight() {
+    let mut net = converged_cluster();
+    net.nodes.get_mut(&5).unwrap().engine.add_unlogged_change(Partition(1), 4);
+    let mut was_reported = false;
+    for _ in 0..600 {
+        // Gossip is sent at the end of a step, so these writes outdate it before it arrives.
+        (1..=5).for_each(|node| net.write(node, 0, 30));
+        net.run_for(Duration::from_millis(100));
+        was_reported |= net.nodes.values().any(|node| node.core.diverged_partition_count() == 1);
+    }
+    assert!(was_reported);
+    for node in net.nodes.values() {
+        assert_eq!(node.engine.digest(Partition(1)), net.nodes[&5].engine.digest(Partition(1)));
+        assert_eq!(node.core.diverged_partition_count(), 0);
+    }
+}

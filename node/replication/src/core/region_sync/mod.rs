@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sojourn_model::session::{Partition, ReplicaId};
+use sojourn_proto::replication::v1::DigestSample;
 
 pub use self::acknowledge::WriteAckStatus;
 use self::surroundings::CoreSurroundings;
@@ -37,20 +38,22 @@ pub(crate) enum CoreInput {
     Tick(DriverWaits),
 }
 
+/// The messages about in-sync sets, and others for which the released [`PeerControlMessage`] has no variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RegionMessage {
     InSync(Message),
     /// A majority is serving without these nodes.
     Evictions(Nodes),
+    DigestSamples(Vec<DigestSample>),
 }
 
 impl RegionMessage {
-    /// Returns the message in the form that release 08c6f67b knows, if there is one.
+    /// Returns the message as the released enum, if that has a variant for it.
     pub(crate) fn into_control_message(self) -> Option<PeerControlMessage> {
         match self {
             Self::InSync(Message::Request(request)) => Some(PeerControlMessage::LeaseRequest(request)),
             Self::InSync(Message::Grant(grant)) => Some(PeerControlMessage::LeaseGrant(grant)),
-            Self::InSync(Message::Report(_)) | Self::Evictions(_) => None,
+            Self::InSync(Message::Report(_)) | Self::Evictions(_) | Self::DigestSamples(_) => None,
         }
     }
 }
@@ -82,7 +85,7 @@ pub(super) struct RegionSync {
     caught_up_until: Duration,
     next_eviction_notice_at: Duration,
     has_update: bool,
-    outbox: Vec<(ReplicaId, RegionMessage)>,
+    pub(super) outbox: Vec<(ReplicaId, RegionMessage)>,
 }
 
 impl RegionSync {
@@ -176,6 +179,7 @@ impl ReplicationCore {
     ) {
         match message {
             RegionMessage::InSync(message) => self.on_in_sync_message(from, message, context),
+            RegionMessage::DigestSamples(samples) => self.on_digest_samples(from, &samples, context),
             RegionMessage::Evictions(evicted) => {
                 for id in evicted {
                     if id == self.topology.local_origin().replica {

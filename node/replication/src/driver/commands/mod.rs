@@ -30,20 +30,21 @@ use self::pending::PendingCommands;
 use super::ack_waiters::RegionAck;
 use crate::core::FailoverStatus;
 
-/// Unstable. Runs the commands that other nodes forward to this one.
-#[doc(hidden)]
+/// Runs the commands that other nodes forward to this one.
 pub trait RedisCommandHandler: Send + Sync + 'static {
     /// Runs each command that need not wait. Returns `None` if this node's settings rule out all of them.
     fn run_commands(self: Arc<Self>, commands: Vec<pb::RedisCommand>) -> Option<ExecutedCommands>;
 }
 
-/// Unstable. Commands whose writes have been applied, but not acknowledged.
-#[doc(hidden)]
+/// Commands whose writes have been applied, but not acknowledged.
 pub struct ExecutedCommands {
+    /// One reply per command.
     pub replies: Vec<pb::RedisReply>,
     /// The partition and sequence number of each write that the replies reveal.
     pub writes: Vec<(Partition, u64)>,
+    /// The status when the commands ran.
     pub failover_status: FailoverStatus,
+    /// How long to wait for the region.
     pub timeout: Duration,
     /// Whether the writes must also reach a disk, so that receipts are not enough.
     pub needs_disk_sync: bool,
@@ -51,10 +52,10 @@ pub struct ExecutedCommands {
     pub acknowledge: Box<dyn FnOnce(RegionAck) -> BoxFuture<'static, bool> + Send>,
 }
 
-/// Unstable. The result of forwarding a command.
-#[doc(hidden)]
+/// The result of forwarding a command.
 #[derive(Debug, PartialEq)]
 pub enum CommandOutcome {
+    /// The command ran, and the region has its writes.
     Acknowledged(pb::RedisReply),
     /// The command did not run.
     Declined,
@@ -62,8 +63,7 @@ pub enum CommandOutcome {
     Unknown,
 }
 
-/// Unstable. Receives a command's outcome, on a task that must not be blocked.
-#[doc(hidden)]
+/// Receives a command's outcome, on a task that must not be blocked.
 pub type CommandCallback = Box<dyn FnOnce(CommandOutcome) + Send>;
 
 /// The frames that are handled on arrival. A `ReceiptRequest` waits for the entries before it.

@@ -106,8 +106,7 @@ impl ReplicationDriverState {
                 witnesses.entry(id).or_default().extend([partition.0.into(), seq]);
             }
         }
-        let can_witness =
-            |id: &ReplicaId| self.supports_redis_commands(*id) && self.core.has_sent_all_entries(*id);
+        let can_witness = |id: &ReplicaId| self.links.contains_key(id) && self.core.has_sent_all_entries(*id);
         witnesses.keys().all(can_witness).then_some(witnesses)
     }
 }

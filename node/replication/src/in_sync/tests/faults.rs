@@ -94,6 +94,24 @@ fn node_that_reports_its_own_fault_is_evicted() {
 }
 
 #[test]
+fn drained_end_of_a_cut_link_makes_way_for_the_evicted_end() {
+    let mut region = Region::new(3, false);
+    region.disconnect(2, 3);
+    run(&mut region, 1_400);
+    assert_eq!(region.readers(), [1, 2]);
+    for id in region.ids() {
+        let mut roster = region.node(id).machine.roster.clone();
+        roster.idle.insert(sojourn_model::session::ReplicaId(2));
+        region.handle(id, Input::Roster(roster));
+    }
+    for ms in [1_400, 6_000] {
+        run(&mut region, ms);
+        assert_eq!(region.readers(), [1, 3]);
+    }
+    assert!(region.is_safe());
+}
+
+#[test]
 fn cut_link_evicts_one_end_even_if_a_minority_may_serve() {
     for (size, a, b) in [(3, 1, 2), (3, 1, 3), (3, 2, 3), (5, 1, 4)] {
         let mut region = Region::new(size, true);

@@ -61,8 +61,7 @@ impl Rule {
     }
 }
 
-/// Unstable. The cluster's settings for the Redis keys with one prefix. `None` leaves a setting to other rules.
-#[doc(hidden)]
+/// The cluster's settings for the Redis keys with one prefix. `None` leaves a setting to other rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RedisRule {
     /// Whether a deleted key can be written again.

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sojourn_base::status::{Failure, REVOKE_REASON_NAMESPACE_LOGOUT};
 use sojourn_model::directory::SessionEndCause;
-use sojourn_model::directory::erasure::ERASURE_REASON;
 use sojourn_model::directory::policy::history::POLICY_TIMEOUT_REASON;
 use sojourn_model::directory::provider_logout::PROVIDER_LOGOUT_REASON;
+use sojourn_model::internal::erasure::ERASURE_REASON;
 use sojourn_model::session::identity::LOGIN_CONFLICT_REASON;
 use sojourn_model::session::{Key, SessionView};
 

@@ -1,8 +1,8 @@
 //! Finds the logout, limit or policy that has ended a session whose record is still live.
 
 use sojourn_model::directory::SessionEndCause;
-use sojourn_model::directory::admission::earliest_creation_ms;
 use sojourn_model::directory::period::PRINCIPAL_RECORD_TIME_BUCKET_MS;
+use sojourn_model::internal::admission::earliest_creation_ms;
 use sojourn_model::session::retention::UNLIMITED_TIMEOUT_MS;
 use sojourn_model::session::{AuthStateView, Key, RedisKeyGeneration, SessionIdSecretHash, SessionView};
 

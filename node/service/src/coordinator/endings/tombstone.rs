@@ -3,10 +3,9 @@
 use bytes::Bytes;
 use sojourn_base::status::{Failure, REVOKE_REASON_NAMESPACE_LOGOUT, Reason};
 use sojourn_model::command::Command;
-use sojourn_model::directory::Principal;
 use sojourn_model::directory::end_marker::EndMarker;
-use sojourn_model::directory::erasure::ERASURE_REASON;
 use sojourn_model::directory::policy::history::POLICY_TIMEOUT_REASON;
+use sojourn_model::internal::erasure::ERASURE_REASON;
 use sojourn_model::session::hlc::timestamp_from_wall_ms;
 use sojourn_model::session::{Key, Revocation, Session, SessionValidity, SessionView, Stamp};
 use sojourn_storage::engine::CommittedWrite;
@@ -117,10 +116,7 @@ impl RequestCoordinator {
         let marker = EndMarker { session_key, created_up_to_hlc, reason: reason.into() };
         let record = marker.current_record_key_and_expiry_ms(now_ms);
         let changes = marker.to_changes(if reason == ERASURE_REASON { "" } else { name.principal });
-        let committed =
-            self.upsert_expiring_record(name.namespace, record, changes, options.clone(), deadline).await?;
-        let for_format_7 = || Principal::default().end_session(&session_key, reason, 0, now_ms);
-        Ok(self.copy_logout_for_format_7(name, for_format_7, options, deadline).await?.unwrap_or(committed))
+        self.upsert_expiring_record(name.namespace, record, changes, options, deadline).await
     }
 
     /// Ends a session that has exceeded a tightened idle timeout. The caller must have asked all other replicas

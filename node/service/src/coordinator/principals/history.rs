@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::Serialize;
 use sojourn_base::status::{Failure, REVOKE_REASON_NAMESPACE_LOGOUT};
-use sojourn_model::directory::login_history::{Login, read_logins};
 use sojourn_model::directory::policy::history::POLICY_TIMEOUT_REASON;
+use sojourn_model::internal::login_history::{Login, read_logins};
 use sojourn_model::session::{Key, RedisKeyGeneration, Session, SessionView};
 use sojourn_replication::Consistency;
 

@@ -6,8 +6,8 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::Command;
 use sojourn_model::directory::Principal;
 use sojourn_model::directory::decision::Decision;
-use sojourn_model::directory::erasure::{Erasure, read_list_keys};
-use sojourn_model::directory::policy::imported::{may_end_existing_sessions, withhold_tightening};
+use sojourn_model::internal::erasure::{Erasure, read_list_keys};
+use sojourn_model::internal::imported_policy::{may_end_existing_sessions, withhold_tightening};
 use sojourn_model::session::{Key, Session, SessionLimits, VersionVector};
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::CommittedWrite;
@@ -103,7 +103,9 @@ impl RequestCoordinator {
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let namespace = &*imported.birth.namespace;
-        if imported.birth.absolute_deadline_ms <= self.engine.trusted_wall_ms()? {
+        if self.engine.is_upgrade_finalized()
+            || imported.birth.absolute_deadline_ms <= self.engine.trusted_wall_ms()?
+        {
             return Ok(());
         }
         let lists = match Decision::from_record(imported) {

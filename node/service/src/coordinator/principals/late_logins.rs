@@ -1,8 +1,8 @@
 //! Applies past global logouts to a Redis key whose user is recorded only now, after an upgrade or a new prefix rule.
 
 use sojourn_base::status::Failure;
-use sojourn_model::directory::erasure::last_logout_ms;
 use sojourn_model::directory::period::{logout_check_time_ms, logout_record_key};
+use sojourn_model::internal::erasure::last_logout_ms;
 use sojourn_model::session::Session;
 
 use super::PrincipalName;

@@ -169,14 +169,27 @@ impl RequestCoordinator {
         wait: RevocationWaitOptions,
         deadline: Deadline,
     ) -> Result<RevocationReceipt, Failure> {
-        let kept =
-            exempt_session.map(|key| RequestedSession { shown: ANY_ID, ..self.session_target_from_key(key) });
-        Ok(self.log_out_principal(name, kept, options, wait, deadline).await?.receipt)
+        Ok(self.log_out_principal(name, exempt_session, options, wait, deadline).await?.receipt)
     }
 
-    /// Like [`Self::revoke_all_sessions`], but keeps only one ID of a session, and reports how many sessions have ended.
+    /// Like [`Self::revoke_all_sessions`], but also reports how many sessions have ended.
     #[doc(hidden)]
     pub async fn log_out_principal(
+        &self,
+        name: PrincipalName<'_>,
+        exempt_session: Option<Key>,
+        options: WriteOptions,
+        wait: RevocationWaitOptions,
+        deadline: Deadline,
+    ) -> Result<GlobalLogoutOutcome, Failure> {
+        let kept =
+            exempt_session.map(|key| RequestedSession { shown: ANY_ID, ..self.session_target_from_key(key) });
+        self.end_sessions_of_principal(name, kept, options, wait, deadline).await
+    }
+
+    /// Unstable. Like [`Self::revoke_all_sessions`], but keeps only one ID of a session, and reports how many sessions have ended.
+    #[doc(hidden)]
+    pub async fn end_sessions_of_principal(
         &self,
         name: PrincipalName<'_>,
         kept: Option<RequestedSession>,
@@ -212,11 +225,6 @@ impl RequestCoordinator {
         let committed = self
             .upsert_expiring_record(name.namespace, record, changes, options.write.clone(), deadline)
             .await?;
-        let for_format_7 = || known.add_global_logout(logout_id, exempt_session.as_ref(), false);
-        let committed = self
-            .copy_logout_for_format_7(name, for_format_7, options.write.clone(), deadline)
-            .await?
-            .unwrap_or(committed);
 
         // After the first attempt, the list may have gained logins that the logout does not end.
         let entries: Vec<_> = listed

@@ -2,13 +2,10 @@
 
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::{Changes, Command, Create, Update};
-use sojourn_model::directory::Principal;
 use sojourn_model::directory::period::PRINCIPAL_RECORD_TIME_BUCKET_MS;
 use sojourn_model::session::{Key, Session, SessionIdSecretHash, SessionLimits};
-use sojourn_model::step::WriteFormat;
 use sojourn_storage::engine::CommittedWrite;
 
-use super::PrincipalName;
 use crate::coordinator::{Deadline, RequestCoordinator, RequestedSession, ResolvedWriteOptions};
 
 /// Returns the limits for writing a logout. They leave room in a record that data format 7 has filled.
@@ -58,24 +55,6 @@ impl RequestCoordinator {
             changes,
         };
         self.upsert_principal_or_policy(key, create, options, deadline).await
-    }
-
-    /// During a rolling upgrade, repeats a logout in the session list's record, where older nodes look for it. The
-    /// copy must be the later write, so that a login that has seen only the copy covers both.
-    pub(in crate::coordinator) async fn copy_logout_for_format_7(
-        &self,
-        name: PrincipalName<'_>,
-        changes: impl FnOnce() -> Changes,
-        options: ResolvedWriteOptions,
-        deadline: Deadline,
-    ) -> Result<Option<CommittedWrite>, Failure> {
-        if self.engine.format_switch().select() == WriteFormat::V8 || name.principal.is_empty() {
-            return Ok(None);
-        }
-        let record = self.list_of(name).current_record_key_and_expiry_ms(self.engine.trusted_wall_ms()?);
-        let changes = Principal::with_principal_name(changes(), name.principal);
-        let options = ResolvedWriteOptions { session_limits: Some(logout_limits().into()), ..options };
-        self.upsert_expiring_record(name.namespace, record, changes, options, deadline).await.map(Some)
     }
 
     /// Updates a user record or a namespace policy, or creates it if it does not exist.

@@ -52,7 +52,6 @@ impl AccessRuleService {
                 return Ok((pb::ImportAccessRulesResponse::default(), None));
             }
             let Snapshot { exported_at_ms, entries } = self.verify_snapshot(&request.data)?;
-            coordinator.require_format_11("restoring access rules")?;
             let _lock = self.change_lock.lock().await;
             let before = self.read_rules().await?;
             let mut rules = before.clone();

@@ -45,9 +45,8 @@ impl AccessRuleService {
                 coordinator.env.clock.wall_ms(),
             )
             .is_some();
-            // An older node would list the record as a user's. After a failure, the next iteration retries.
+            // After a failure, the next iteration retries.
             if is_due
-                && coordinator.format_11.is_supported()
                 && let Ok(current) =
                     coordinator.run_with_in_flight_slot(None, |deadline| self.write_last_uses(deadline)).await
             {

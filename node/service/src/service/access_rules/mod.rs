@@ -29,8 +29,7 @@ use crate::coordinator::Deadline;
 /// The replication lag up to which a node counts as connected.
 const CONNECTED_LAG_MAX: Duration = Duration::from_secs(3);
 
-/// Unstable. Serves the requests of `sojourn.access.v1.AccessService`.
-#[doc(hidden)]
+/// Serves the requests of `sojourn.access.v1.AccessService`.
 pub struct AccessRuleService {
     service: Arc<SessionRequestService>,
     access_control: Arc<AccessControl>,
@@ -91,10 +90,6 @@ impl AccessRuleService {
         let _in_flight = caller.acquire_concurrent_request_permit(permit.priority())?;
         let audit_entry = caller.begin_audit(permit.method_name(), "")?;
         let write = async |deadline| {
-            // A revocation must not wait for an upgrade, or for a node of unknown release. Old nodes store it.
-            if !rule.only_revokes() {
-                coordinator.require_format_11("changing the cluster's access rules")?;
-            }
             let _lock = self.change_lock.lock().await;
             let before = self.read_rules().await?;
             let mut rules = before.clone();
@@ -107,21 +102,16 @@ impl AccessRuleService {
         caller.finish_audit(audit_entry, failure_reason(&written));
         let (write, deadline) = written?;
 
-        let awaits_upgrade = !coordinator.format_11.try_use();
         let regions =
             coordinator.wait_for_all_regions(&write, deadline).await.into_iter().map(|(region, status)| {
                 RegionReceipt {
                     region,
-                    applied: status.complete && !awaits_upgrade,
-                    replicas_applied: if awaits_upgrade {
-                        0
-                    } else {
-                        status.holding.try_into().unwrap_or(u32::MAX)
-                    },
+                    applied: status.complete,
+                    replicas_applied: status.holding.try_into().unwrap_or(u32::MAX),
                     replicas: status.replicas.try_into().unwrap_or(u32::MAX),
                 }
             });
-        Ok(pb::ChangeResponse { regions: regions.collect(), awaits_upgrade })
+        Ok(pb::ChangeResponse { regions: regions.collect(), awaits_upgrade: false })
     }
 
     async fn write_rules(

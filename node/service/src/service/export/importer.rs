@@ -2,12 +2,11 @@
 
 use sojourn_base::status::{Failure, REVOKE_REASON_METADATA_KEY, REVOKE_REASON_NAMESPACE_LOGOUT, Reason};
 use sojourn_model::command::Command;
-use sojourn_model::session::versions::NEVER_RULE_CODE;
+use sojourn_model::internal::versions::NEVER_RULE_CODE;
 use sojourn_model::session::{
-    Key, LiveSessionBody, RedisKeyGeneration, Session, SessionIdSecretHash, SessionState, SessionValidity,
-    SessionView, VersionVector,
+    Key, RedisKeyGeneration, Session, SessionIdSecretHash, SessionState, SessionValidity, SessionView,
+    VersionVector,
 };
-use sojourn_model::step::WriteFormat;
 use sojourn_proto::export::v1 as pb;
 use sojourn_storage::engine::CommittedWrite;
 
@@ -101,18 +100,7 @@ impl SessionRequestService {
         }
         let mut options = ResolvedWriteOptions::default();
         if session.birth.redis_key_generation != RedisKeyGeneration::NONE {
-            options.session_limits = Some(self.redis_key_service().prepare_key_import(deadline).await?);
-            if session.body().is_some_and(shards::needs_format_10) {
-                self.coordinator.require_format_10("importing a sorted set or a large set")?;
-            }
-        }
-        // Older nodes would merge such a record incorrectly.
-        if session.body().is_some_and(LiveSessionBody::needs_format_8)
-            && self.coordinator.engine.format_switch().select() == WriteFormat::V7
-        {
-            let message =
-                "these records require data format 8; upgrade all nodes and make sure that they are running";
-            return Err(Failure::new(Reason::NotYet, message));
+            options.session_limits = Some(self.redis_key_service().storage_limits_per_redis_key.clone());
         }
         let logout_reason = match &session.root {
             SessionState::Revoked(revocation) => Some(revocation.reason.clone()),

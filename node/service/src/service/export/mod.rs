@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
 use sojourn_base::status::{Failure, Reason};
-use sojourn_model::directory::last_backup::BackupCoverage;
+use sojourn_model::internal::last_backup::BackupCoverage;
 use sojourn_proto::export::v1 as pb;
 use tokio::sync::Semaphore;
 
@@ -27,8 +27,7 @@ use crate::coordinator::{Deadline, check_namespace};
 /// each one buffers records in memory.
 const CONCURRENT_EXPORTS_AND_IMPORTS_MAX: usize = 8;
 
-/// Unstable. Exports and imports records, and limits how many of those requests run concurrently.
-#[doc(hidden)]
+/// Exports and imports records, and limits how many of those requests run concurrently.
 pub struct RecordExportService {
     service: Arc<SessionRequestService>,
     record_authenticator: Arc<RecordAuthenticator>,

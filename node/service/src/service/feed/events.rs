@@ -1,10 +1,10 @@
 //! Turns writes into change feed events.
 
 use bytes::Bytes;
-use sojourn_model::directory::erasure::{Erasure, hash_principal};
 use sojourn_model::directory::{EndedSessions, sessions_ended_by_write};
 use sojourn_model::feed::{WriteEvent, WriteEventKind, derive_event, new_user_generation};
-use sojourn_model::session::codec::EndingPrefix;
+use sojourn_model::internal::EndingPrefix;
+use sojourn_model::internal::erasure::{Erasure, hash_principal};
 use sojourn_model::session::{Dot, Key, Partition, Session, SessionView};
 use sojourn_proto::feed::v1 as pb;
 use sojourn_proto::feed::v1::watch_event::Event;

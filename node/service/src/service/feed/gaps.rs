@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sojourn_model::session::{Partition, ReplicaId, RetiredOrigins, VersionVector};
-use sojourn_storage::engine::{LogEntry, WantedWrites};
+use sojourn_storage::engine::LogEntry;
+use sojourn_storage::internal::WantedWrites;
 
 use crate::service::SessionRequestService;
 

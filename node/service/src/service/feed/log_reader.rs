@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use sojourn_model::feed::{ChangeFeedReaderProgress, DeliveryDecision};
 use sojourn_model::session::{Partition, VersionVector};
-use sojourn_storage::engine::{LogEntry, LogPosition, UnreadEntries, WantedWrites};
+use sojourn_storage::engine::{LogEntry, LogPosition, UnreadEntries};
+use sojourn_storage::internal::WantedWrites;
 
 use super::gaps::{GapResolution, PeerLogs};
 use crate::service::SessionRequestService;

@@ -29,8 +29,7 @@ use super::permit::end_stream_when_grant_removed;
 use super::{RequestPermit, SessionRequestService};
 use crate::access::Role;
 
-/// Unstable. Opens change feed streams, and limits their number.
-#[doc(hidden)]
+/// Opens change feed streams, and limits their number.
 pub struct ChangeFeedService {
     service: Arc<SessionRequestService>,
     watch_stream_limiter: Arc<Semaphore>,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
-use sojourn_model::directory::erasure::Erasure;
+use sojourn_model::internal::erasure::Erasure;
 use sojourn_model::session::{DecodeError, Dot, Key, Partition, RedisKeyGeneration, SessionView};
 use sojourn_proto::feed::v1 as pb;
 

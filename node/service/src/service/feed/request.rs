@@ -44,7 +44,7 @@ pub(super) async fn decode_watch_request(
         check_principal(&request.principal)?;
     }
     if request.states {
-        check_state_mode(&request, service)?;
+        check_state_mode(&request)?;
     }
     let target = match request.session_id.as_str() {
         "" => None,
@@ -96,7 +96,7 @@ pub(super) async fn decode_watch_request(
     })
 }
 
-fn check_state_mode(request: &pb::WatchRequest, service: &SessionRequestService) -> Result<(), Failure> {
+fn check_state_mode(request: &pb::WatchRequest) -> Result<(), Failure> {
     if !request.principal.is_empty()
         || !request.session_id.is_empty()
         || request.revocations_only
@@ -105,8 +105,7 @@ fn check_state_mode(request: &pb::WatchRequest, service: &SessionRequestService)
     {
         return Err(Failure::invalid_field("states", "used without a filter"));
     }
-    // An older node would reject the cursors.
-    service.coordinator.require_format_12("the change feed's state mode")
+    Ok(())
 }
 
 /// Builds the `PARTITION_MOVED` error for a partition that this node does not store.

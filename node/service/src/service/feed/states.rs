@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sojourn_base::status::{Failure, REVOKE_REASON_NAMESPACE_LOGOUT};
-use sojourn_model::directory::erasure::Erasure;
 use sojourn_model::feed::ChangeFeedReaderProgress;
+use sojourn_model::internal::erasure::Erasure;
 use sojourn_model::session::{Key, Partition, Session, SessionView};
 use sojourn_model::step::SessionCommandError;
 use sojourn_proto::feed::v1 as pb;

@@ -1,8 +1,8 @@
 //! Finds and encodes session content for the change feed, without anything that would grant access to a session.
 
 use bytes::Bytes;
-use sojourn_model::directory::erasure::ERASURE_REASON;
 use sojourn_model::feed::ContentChanges;
+use sojourn_model::internal::erasure::ERASURE_REASON;
 use sojourn_model::session::view::ResolvedContent;
 use sojourn_model::session::{DecodeError, Key, SessionView};
 use sojourn_proto::feed::v1 as pb;

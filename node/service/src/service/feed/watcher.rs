@@ -286,14 +286,7 @@ impl FeedWatcher {
             Mode::Events(expiries) => (expiries.reported_until(partition), None),
             Mode::States(states) => (BEFORE_ALL_EXPIRIES, Some(states.position(&self.outbox, partition))),
         };
-        let lineage = self
-            .outbox
-            .service
-            .coordinator
-            .engine
-            .format_12()
-            .is_supported()
-            .then(|| self.outbox.short_lineage());
+        let lineage = Some(self.outbox.short_lineage());
         let delivered_writes = self.reader.progress().get(&partition)?.clone();
         Some(FeedCursor { lineage, delivered_writes, expiries_until, states }.encode(partition))
     }

@@ -162,7 +162,7 @@ mod tests {
             new_cipher(1).decrypt_request(&mut call);
             assert_eq!(call, plain);
             new_cipher(1).decrypt_request(&mut call);
-            assert_eq!(call, plain, "release 08c6f67b forwards in plaintext while its link is down");
+            assert_eq!(call, plain, "a plaintext ID must stay unchanged");
         }
     }
 

@@ -12,6 +12,7 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::{Command, RedisKeyAction, RedisKeyWrite};
 use sojourn_model::directory::period;
+use sojourn_model::internal::ttl_refresh::may_be_refreshed_lazily;
 use sojourn_model::session::{Key, SessionView};
 use sojourn_replication::{Consistency, PartitionOwnershipView};
 use tokio::sync::SemaphorePermit;
@@ -195,9 +196,6 @@ impl RedisFastPathContext<'_> {
         {
             return Err(AttemptError::MustWait(RedisSlowPathReason::NoPartitionLease));
         }
-        if !service.is_data_format_upgraded() {
-            return Err(AttemptError::MustWait(RedisSlowPathReason::OldDataFormatOrHashSecret));
-        }
         if service.fails_without_quorum(&self.policy) {
             return Err(AttemptError::MustWait(RedisSlowPathReason::NeedsReplicaQuery));
         }
@@ -211,10 +209,7 @@ impl RedisFastPathContext<'_> {
         })?;
         let plan_write = |key_view: &mut RedisKeyView<'_>| {
             if access.needs_locks
-                && key_view
-                    .live_key
-                    .as_ref()
-                    .is_some_and(|live| service.may_have_lazy_refresh(&live.record_view))
+                && key_view.live_key.as_ref().is_some_and(|live| may_be_refreshed_lazily(&live.record_view))
             {
                 return Err(AttemptError::MustWait(RedisSlowPathReason::NeedsReplicaQuery));
             }
@@ -338,7 +333,6 @@ impl RedisFastPathContext<'_> {
                 }
             };
             key_view.record_key = key;
-            key_view.allows_format_10 = coordinator.format_10.is_supported();
             match key_view.status {
                 RedisKeyStatus::LocalRecordIncomplete => {
                     Err(AttemptError::MustWait(RedisSlowPathReason::NeedsReplicaQuery))

@@ -10,7 +10,8 @@ use sojourn_base::telemetry::{RequestMethod, traces};
 use sojourn_model::command::RedisKeyWrite;
 use sojourn_model::session::{Key, ReplicaId};
 use sojourn_proto::replication::v1 as pb;
-use sojourn_replication::{CommandOutcome, ExecutedCommands, PartitionOwner};
+use sojourn_replication::PartitionOwner;
+use sojourn_replication::internal::{CommandOutcome, ExecutedCommands};
 use tracing::Span;
 
 use super::attempt::Requester;
@@ -29,8 +30,7 @@ const EFFECTS: [(RequestMethod, pb::RedisEffect); 5] = [
     (RequestMethod::Revoke, pb::RedisEffect::Deleted),
 ];
 
-/// Unstable. Proof that a client's write may be forwarded.
-#[doc(hidden)]
+/// Proof that a client's write may be forwarded.
 pub struct CommandRoute {
     owner: ReplicaId,
     may_only_update: bool,

@@ -4,7 +4,7 @@
 
 use sojourn_base::status::Failure;
 use sojourn_model::command::{Changes, RedisKeyAction, RedisKeyWrite, TtlChange};
-use sojourn_model::directory::admission::IMPORTED_LOGIN_TIME_MS;
+use sojourn_model::internal::admission::IMPORTED_LOGIN_TIME_MS;
 use sojourn_model::session::{AuthState, VersionVector};
 
 use super::RedisKeyService;

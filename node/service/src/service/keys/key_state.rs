@@ -22,17 +22,11 @@ pub(super) struct TransactionKeyState {
 pub(super) struct OldFormatRecordSearchResult {
     pub(super) key_recreation_count: u32,
     /// The hash of the Redis key's record at the time of the search. Once the record has a different hash,
-    /// this result's status and expiry limit are out of date.
+    /// this result's status is out of date.
     pub(super) found_record_hash: u64,
     /// Why the Redis key no longer exists, such as deleted or expired, according to its newest record. `None`
     /// if one of the key's records is still live.
     pub(super) status_if_no_record_is_live: Option<RedisKeyStatus>,
-    /// The latest time at which the Redis key may expire if it is created again, in milliseconds since the
-    /// Unix epoch.
-    ///
-    /// In data format 5, a recreated key gets a new record, which readers find by stepping through the
-    /// tombstones of the key's earlier records. The new record must therefore not outlive those tombstones.
-    pub(super) expiry_limit_if_recreated_ms: Option<u64>,
 }
 
 /// One record of a Redis key in the legacy data format (version 5). That format created a new, numbered
@@ -41,7 +35,6 @@ pub(super) struct OldFormatRecord {
     pub(super) record_key: Key,
     pub(super) encoded_record: Bytes,
     pub(super) status: RedisKeyStatus,
-    /// When the record will be garbage-collected, in milliseconds since the Unix epoch. Set only if the
-    /// record is in data format 5, and its Redis key has expired or was deleted.
-    pub(super) retained_until_ms: Option<u64>,
+    /// Whether the record is in data format 5, and its Redis key has expired or was deleted.
+    pub(super) has_ended: bool,
 }

@@ -17,15 +17,6 @@ fn late_login(write: &RedisKeyWrite) -> Option<&AuthState> {
 }
 
 impl RedisKeyService {
-    /// Leaves late logins unrecorded until the upgrade is complete, because an older owner would take them for new ones.
-    pub(super) fn postpone_late_logins(&self, writes: &mut [(usize, RedisKeyWrite)]) {
-        for (_, write) in writes {
-            if late_login(write).is_some() && !self.coordinator.format_10.is_supported() {
-                write.changes.set_auth = None;
-            }
-        }
-    }
-
     /// Returns whether `write` records a late login whose user has had a global logout since the key's creation.
     pub(super) async fn is_logged_out_late_login(
         &self,

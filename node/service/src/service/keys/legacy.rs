@@ -3,13 +3,12 @@
 //! Format 5 created a new, numbered session each time that a deleted or expired key was written again. Such a
 //! session is called a *legacy record* here, and number 0 is the key's *base record*. A live key stays in its
 //! legacy record until it is deleted or expires, because copying it could race with a logout. The next write
-//! then starts a new generation in the base record. Until the cluster has switched to format 6, a reused key
-//! still gets a new legacy record.
+//! then starts a new generation in the base record.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sojourn_base::status::{Failure, Reason};
+use sojourn_base::status::Failure;
 use sojourn_model::session::{Key, RedisKeyGeneration, SessionView};
 
 use super::key_state::{OldFormatRecord, OldFormatRecordSearchResult, TransactionKeyState};
@@ -26,14 +25,12 @@ impl RedisKeyService {
     /// data format (version 5) created a new, numbered record each time that a deleted or expired key was
     /// written again.
     ///
-    /// If the key is not live in any record, selects the record for the next write: the key's first record if
-    /// `can_reuse_first_record` is set, and otherwise a new one.
+    /// If the key is not live in any record, selects its base record for the next write.
     pub(super) async fn resolve_old_format_record(
         &self,
         namespace: &Arc<str>,
         key_state: &mut TransactionKeyState,
         policy: &RedisKeyPolicy,
-        can_reuse_first_record: bool,
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let find =
@@ -42,17 +39,16 @@ impl RedisKeyService {
             key_recreation_count: number,
             found_record_hash: record_version(&found.encoded_record),
             status_if_no_record_is_live: None,
-            expiry_limit_if_recreated_ms: None,
         };
         let base = find(0).await?;
-        let Some(base_until_ms) = base.retained_until_ms else {
+        if !base.has_ended {
             (key_state.record_key, key_state.old_format_record_search) =
                 (base.record_key, Some(resolution(0, &base)));
             return Ok(());
-        };
+        }
         // A key's legacy records end in order. Double the number until a record has not ended, and then use a
         // binary search to find the first such record.
-        let mut last = (base.status, base_until_ms);
+        let mut last_status = base.status;
         let mut highest_ended = 0;
         let mut upper_bound: Option<(u32, OldFormatRecord)> = None;
         let (number, found) = loop {
@@ -63,37 +59,20 @@ impl RedisKeyService {
                     .map_or((2 * highest_ended).max(1), |(number, _)| highest_ended.midpoint(*number)),
             };
             let found = find(probe).await?;
-            match found.retained_until_ms {
-                Some(_) if probe >= OLD_FORMAT_RECORDS_PER_KEY_MAX && upper_bound.is_none() => {
+            match found.has_ended {
+                true if probe >= OLD_FORMAT_RECORDS_PER_KEY_MAX && upper_bound.is_none() => {
                     break (probe, OldFormatRecord { status: RedisKeyStatus::NoRecord, ..found });
                 }
-                Some(until_ms) => (highest_ended, last) = (probe, (found.status, until_ms)),
-                None => upper_bound = Some((probe, found)),
+                true => (highest_ended, last_status) = (probe, found.status),
+                false => upper_bound = Some((probe, found)),
             }
         };
-        let status_if_no_record_is_live = Some(last.0);
+        let status_if_no_record_is_live = Some(last_status);
         (key_state.record_key, key_state.old_format_record_search) = match found.status {
-            RedisKeyStatus::NoRecord if can_reuse_first_record => (
+            RedisKeyStatus::NoRecord => (
                 base.record_key,
                 Some(OldFormatRecordSearchResult { status_if_no_record_is_live, ..resolution(0, &base) }),
             ),
-            RedisKeyStatus::NoRecord if found.retained_until_ms.is_some() => {
-                return Err(Failure::new(
-                    Reason::LimitExceeded,
-                    "this key cannot be reused until all nodes are upgraded",
-                ));
-            }
-            RedisKeyStatus::NoRecord => {
-                let expiry_limit_if_recreated_ms = Some(base_until_ms.min(last.1));
-                (
-                    found.record_key,
-                    Some(OldFormatRecordSearchResult {
-                        status_if_no_record_is_live,
-                        expiry_limit_if_recreated_ms,
-                        ..resolution(number, &found)
-                    }),
-                )
-            }
             _ => (found.record_key, Some(resolution(number, &found))),
         };
         Ok(())
@@ -125,15 +104,14 @@ impl RedisKeyService {
             let view = SessionView::open(&encoded_record, &self.coordinator.decode_limits)?;
             let has_ended = view.redis_key_generation() == RedisKeyGeneration::NONE
                 && !matches!(status, RedisKeyStatus::Live { .. });
-            let retained_until_ms = has_ended.then(|| view.without_content().retained_until_ms());
-            return Ok(OldFormatRecord { record_key, encoded_record, status, retained_until_ms });
+            return Ok(OldFormatRecord { record_key, encoded_record, status, has_ended });
         }
         let record_key = Key::derive(&self.session_id_hash_secrets.current_secret, namespace, &id);
         Ok(OldFormatRecord {
             record_key,
             encoded_record: Bytes::new(),
             status: RedisKeyStatus::NoRecord,
-            retained_until_ms: None,
+            has_ended: false,
         })
     }
 }

@@ -17,13 +17,12 @@
 //! | `forwarding` | Runs commands on a new or drained node, which has no partitions. |
 //! | `shards` | Finds the shards that a large collection has left behind. |
 //! | `scripts` | Shares the script cache within the region. |
-//! | `format`, `legacy` | The switch to data format 6, and keys that were stored in format 5. |
+//! | `legacy` | Keys that were stored in data format 5. |
 //! | `scan`, `statistics`, `maintenance` | Operations on whole databases. |
 
 mod accounting;
 mod attempt;
-mod commands;
-mod format;
+pub(crate) mod commands;
 mod forwarding;
 mod imported_logins;
 mod key_state;
@@ -39,11 +38,11 @@ mod owner_messages;
 mod record;
 mod route;
 mod scan;
-mod scripts;
-#[doc(hidden)]
-pub mod shards;
+pub(crate) mod scripts;
+pub(crate) mod settings;
+pub(crate) mod shards;
 mod statistics;
-mod transaction;
+pub(crate) mod transaction;
 mod ttl_refresh;
 mod wire;
 mod write;
@@ -55,26 +54,22 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_base::telemetry::{RequestCounters, TraceSampler};
+use sojourn_base::telemetry::RequestCounters;
 use sojourn_model::session::{Key, SessionLimits};
 use sojourn_replication::Replication;
 use tokio::sync::{Semaphore, watch};
 
 pub use attempt::{RedisFastPathContext, RedisSlowPathReason};
-#[doc(hidden)]
-pub use commands::CommandRoute;
 pub(crate) use limits::RedisKeyLimits;
 pub use record::{
     JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE, KeyRequestContext, LiveRedisKey, REDIS_SET_STORAGE_NAME,
     RedisKeyView, STRING_VALUE_ATTRIBUTE,
 };
 pub(crate) use scan::{ScanResult, inspect_key};
-#[doc(hidden)]
-pub use scripts::ScriptStore;
+pub(crate) use scripts::ScriptStore;
+pub(crate) use settings::RedisKeySettings;
 pub use statistics::KeyCount;
 pub use transaction::CommandHandlerOutcome;
-#[doc(hidden)]
-pub use transaction::KeySnapshot;
 pub use write::UnacknowledgedWrites;
 
 use self::locks::KeyLockTable;
@@ -105,26 +100,11 @@ pub struct RedisKeyAccessMode {
     pub needs_locks: bool,
 }
 
-/// Unstable. The settings that the released constructors have no parameter for.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, Default)]
-pub struct RedisKeySettings {
-    /// Whether a write fails if it misses the quorum of its namespace's policy.
-    pub strict_consistency: bool,
-    pub lazy_ttl_refresh: bool,
-    /// The wait for a command's start that indicates overload, or zero for no limit.
-    pub queue_timeout: Duration,
-    pub trace_sampler: TraceSampler,
-}
-
 /// The dependencies from which a [`RedisKeyService`] is built.
 pub(super) struct RedisKeyServiceDependencies {
     pub(super) coordinator: Arc<RequestCoordinator>,
     pub(super) replication: Arc<Replication>,
     pub(super) access_control: Arc<AccessControl>,
-    /// The secret from which [`Key::derive_for_cluster_wide_record`] derives the storage keys of cluster-wide records, which every
-    /// node stores.
-    pub(super) record_key_secret: [u8; 32],
     pub(super) id_cipher: SessionIdCipher,
     pub(super) session_id_hash_secrets: IdHashSecrets,
 }
@@ -145,11 +125,7 @@ pub struct RedisKeyService {
     commit_copies: Mutex<BTreeMap<u64, transaction::CommitCopy>>,
     /// The monotonic time until which multi-key commands leave their keys to interrupted commits.
     recovery_ends_at: Mutex<Duration>,
-    /// The key of the flag record whose existence shows that the cluster has upgraded to data format 6, the
-    /// current format for Redis keys.
-    data_format_v6_marker_key: Key,
-    cluster_uses_data_format_v6: AtomicBool,
-    storage_limits_per_redis_key: Arc<SessionLimits>,
+    pub(crate) storage_limits_per_redis_key: Arc<SessionLimits>,
     /// The memory budget that large transactions share for their records. One permit is one byte.
     record_memory_budget: Semaphore,
     /// See [`Self::set_has_admitted_clients`].
@@ -170,8 +146,6 @@ impl RedisKeyService {
             recovery_ends_at: Mutex::default(),
             access_control: parts.access_control,
             session_id_hash_secrets: parts.session_id_hash_secrets,
-            data_format_v6_marker_key: format::key_of_format_upgrade_marker(&parts.record_key_secret),
-            cluster_uses_data_format_v6: AtomicBool::new(false),
             storage_limits_per_redis_key: Arc::new(limits::storage_limits_per_redis_key()),
             record_memory_budget: Semaphore::new(transaction::LOADED_RECORD_BYTES_MAX),
             has_admitted_clients: AtomicBool::new(false),
@@ -271,7 +245,7 @@ impl RedisKeyService {
             result => drop(result?),
         }
         // The flush is in the global partition, like this key.
-        self.make_reply_wait_for_last_write(self.data_format_v6_marker_key, &mut unacknowledged);
+        self.make_reply_wait_for_last_write(self.coordinator.last_backup_key(), &mut unacknowledged);
         self.wait_until_acknowledged(unacknowledged).await
     }
 

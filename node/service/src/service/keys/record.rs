@@ -46,19 +46,13 @@ pub struct RedisKeyView<'r> {
     pub redis_key_generation: RedisKeyGeneration,
     /// Whether this record can be reused when its Redis key is created again after a delete or expiry.
     ///
-    /// It is `false` if the record must stay in the previous release's data format, for example during a
-    /// rolling upgrade. That format needs a new record each time.
+    /// It is `false` for the numbered records of data format 5.
     pub can_recreate_key_in_same_record: bool,
-    /// The latest allowed expiry time if the key is created in a new record, in milliseconds since the Unix
-    /// epoch. Set only while the cluster uses the older on-disk format (version 5), in which a recreated key
-    /// gets a new record.
+    /// Always `None`. Data format 5 limited the lifetime of a recreated key.
     pub expiry_limit_if_recreated_ms: Option<u64>,
     /// Unstable. Where the key is stored.
     #[doc(hidden)]
     pub record_key: Key,
-    /// Unstable. Whether every node can read sorted sets and shards.
-    #[doc(hidden)]
-    pub allows_format_10: bool,
     /// The encoded record. Empty if the key has no record.
     pub(crate) encoded_record: &'r [u8],
     /// The key's content and principal. Set only if `status` is `Live`.
@@ -81,7 +75,6 @@ impl<'r> RedisKeyView<'r> {
             can_recreate_key_in_same_record: true,
             expiry_limit_if_recreated_ms: None,
             record_key: Key([0; 16]),
-            allows_format_10: false,
             encoded_record: &[],
             live_key: None,
         }
@@ -103,7 +96,6 @@ impl<'r> RedisKeyView<'r> {
             can_recreate_key_in_same_record: true,
             expiry_limit_if_recreated_ms: None,
             record_key: Key([0; 16]),
-            allows_format_10: false,
             encoded_record,
             live_key,
         }

@@ -12,13 +12,13 @@ use crate::coordinator::Deadline;
 
 const HASHES_PER_REQUEST_MAX: usize = 4_096;
 
-/// Unstable. The front end's script cache.
-#[doc(hidden)]
+/// The front end's script cache.
 pub trait ScriptStore: Send + Sync {
     /// Returns the script with this hexadecimal SHA-1 hash, in either case.
     fn get(&self, hash: &[u8]) -> Option<Bytes>;
     /// Caches a script and returns its hash.
     fn insert(&self, text: &Bytes) -> String;
+    /// Removes all scripts.
     fn clear(&self);
 }
 

@@ -1,4 +1,4 @@
-//! Unstable. The record fields of sorted sets and sharded collections (data format 10), and the detection of shards
+//! The record fields of sorted sets and sharded collections (data format 10), and the detection of shards
 //! whose key is gone. The Redis front end manages everything else about shards.
 
 use std::collections::BTreeMap;
@@ -6,9 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_model::session::view::SessionFieldView;
-use sojourn_model::session::{
-    DecodeError, Key, LiveSessionBody, Session, SessionState, SessionValidity, SessionView,
-};
+use sojourn_model::session::{DecodeError, Key, Session, SessionState, SessionValidity, SessionView};
 
 use super::RedisKeyService;
 
@@ -37,15 +35,6 @@ pub(super) enum LinkState {
 
 /// The root links that a scan has checked.
 pub(super) type CheckedLinks = BTreeMap<Bytes, LinkState>;
-
-/// Returns whether an older node would misread a Redis key's record.
-pub(crate) fn needs_format_10(body: &LiveSessionBody) -> bool {
-    body.sets.keys().any(|name| is_format_10_set(name))
-}
-
-pub(super) fn is_format_10_set(name: &str) -> bool {
-    matches!(name, SCORED_MEMBERS_SET | BRANCHES_SET | ROOT_LINK_SET)
-}
 
 pub(crate) fn is_shard(record: SessionView<'_>) -> Result<bool, DecodeError> {
     Ok(!read_set(record, ROOT_LINK_SET)?.is_empty())

@@ -10,8 +10,8 @@ use parking_lot::RwLock;
 use sojourn_base::status::Failure;
 use sojourn_model::command::RedisKeyWrite;
 use sojourn_model::directory::period;
-use sojourn_model::session::ttl_refresh::may_be_refreshed_lazily;
-use sojourn_model::session::{Key, SessionView};
+use sojourn_model::internal::ttl_refresh::may_be_refreshed_lazily;
+use sojourn_model::session::Key;
 use sojourn_replication::{Consistency, PartitionOwner};
 use sojourn_storage::engine::{Durability, ExecuteOptions};
 
@@ -68,7 +68,7 @@ impl RedisFastPathContext<'_> {
         }
         let plan_write = |key_view: &mut RedisKeyView<'_>| {
             let live =
-                key_view.live_key.as_ref().filter(|live| service.may_have_lazy_refresh(&live.record_view))?;
+                key_view.live_key.as_ref().filter(|live| may_be_refreshed_lazily(&live.record_view))?;
             let needs_listing_renewal = !live.principal.is_empty()
                 && period::must_readd_to_user_session_list(&live.record_view, self.context.now_ms);
             (!needs_listing_renewal).then(|| handler(key_view, &self.context))?
@@ -85,11 +85,6 @@ impl RedisFastPathContext<'_> {
 }
 
 impl RedisKeyService {
-    /// Nodes of release 08c6f67b would not pause refreshes, so none is lazy until they are upgraded.
-    pub(super) fn may_have_lazy_refresh(&self, key: &SessionView<'_>) -> bool {
-        may_be_refreshed_lazily(key) && self.coordinator.engine.format_switch().is_supported()
-    }
-
     /// Waits until the region has all refreshes of `keys`, and makes further ones exact for as long as a lock lasts.
     pub(super) async fn pause_lazy_refreshes(&self, keys: &[Key], deadline: Deadline) {
         for keys in keys.chunks(KEYS_PER_PAUSE_REQUEST_MAX) {

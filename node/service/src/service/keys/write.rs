@@ -5,16 +5,16 @@ use std::collections::BTreeSet;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::{Command, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite};
-use sojourn_model::session::carry_over::recreate_as_rewrite;
-use sojourn_model::session::versions::NEVER_RULE_CODE;
+use sojourn_model::internal::carry_over::recreate_as_rewrite;
+use sojourn_model::internal::versions::NEVER_RULE_CODE;
 use sojourn_model::session::{Dot, Key, Partition, SessionView};
 use sojourn_model::step::SessionCommandError;
 use sojourn_replication::core::FailoverStatus;
-use sojourn_replication::{Consistency, PartitionOwnershipView, RegionAck};
+use sojourn_replication::internal::RegionAck;
+use sojourn_replication::{Consistency, PartitionOwnershipView};
 use sojourn_storage::engine::{Durability, EngineError, ExecuteOptions, LoggedWrite, NamespaceUsage};
 
 use super::accounting::UnfinishedRequests;
-use super::shards::is_format_10_set;
 use super::{CONCURRENT_KEYS_MAX, RedisKeyService};
 use crate::access::Role;
 use crate::audit::AuditEntry;
@@ -161,12 +161,6 @@ impl RedisKeyService {
             limits: Some(self.storage_limits_per_redis_key.clone()),
             ..ExecuteOptions::default()
         };
-        if let Command::WriteRedisKey(write) = command
-            && write.changes.change_sets.iter().any(|set| is_format_10_set(&set.name))
-        {
-            // The handler has checked that all nodes support the format. From now on, no older one may join.
-            self.coordinator.select_format_10();
-        }
         let rewrite = self.rewrite_if_flushed(key, command, policy);
         let logged = match engine.try_write_redis_key(key, rewrite.as_ref().unwrap_or(command), &options) {
             Ok(Some(logged)) => logged,

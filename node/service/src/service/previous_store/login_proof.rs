@@ -10,8 +10,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use sojourn_model::directory::admission::LoginEvidence;
-use sojourn_model::directory::erasure::hash_principal;
+use sojourn_model::internal::admission::LoginEvidence;
+use sojourn_model::internal::erasure::hash_principal;
 use sojourn_model::session::Partition;
 
 use crate::coordinator::{CausalToken, PrincipalName};

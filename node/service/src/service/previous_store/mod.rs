@@ -5,7 +5,7 @@ mod login_proof;
 use crdts::CvRDT;
 use sojourn_base::status::Failure;
 use sojourn_model::command::Changes;
-use sojourn_model::directory::admission::LoginEvidence;
+use sojourn_model::internal::admission::LoginEvidence;
 use sojourn_model::session::VersionVector;
 use sojourn_replication::RemoteSessionLookupClient;
 

@@ -1,7 +1,7 @@
 //! Persists the incarnation and the wall clock time of each startup.
 
 use sojourn_base::env::{Rng, SharedRng};
-use sojourn_model::session::retention::is_older_than_retention;
+use sojourn_model::internal::is_older_than_retention;
 
 use crate::engine::error::EngineError;
 use crate::store::keys::{Incarnation, LatestStartupTime, StoreMetadataValue};

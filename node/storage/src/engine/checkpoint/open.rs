@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize};
 
 use parking_lot::Mutex;
 use sojourn_base::env::{Clock, Environment};
+use sojourn_model::internal::is_older_than_retention;
 use sojourn_model::session::hlc::timestamp_from_wall_ms;
-use sojourn_model::session::retention::is_older_than_retention;
 use sojourn_model::session::{DecodeLimits, Hlc, Partition, Session};
 use sojourn_model::validate::replicated::newest_hlc;
 use tokio::sync::Notify;
@@ -101,8 +101,7 @@ impl Engine {
             logouts_applied_until_ms: AtomicU64::new(0),
             redated_record_count: AtomicU64::new(0),
             repair_history: Default::default(),
-            format_switch: Default::default(),
-            format_12: Default::default(),
+            is_upgrade_finalized: Default::default(),
             ended_session_cache: EndedSessionCache::new(config.final_bytes_max, config.partition_count),
             unlogged_version_vector_change_count: AtomicU64::new(0),
             deferred_writes: Mutex::new(DeferredWriteQueue::default()),

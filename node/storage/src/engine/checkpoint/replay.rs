@@ -1,8 +1,8 @@
 //! Replays the log at startup, by merging the entries that the last checkpoint does not include.
 
 use bytes::Bytes;
+use sojourn_model::internal::is_older_than_retention;
 use sojourn_model::session::Session;
-use sojourn_model::session::retention::is_older_than_retention;
 
 use super::withheld::withhold;
 use crate::engine::disk::corrupt_record_error;

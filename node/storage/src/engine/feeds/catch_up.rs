@@ -15,8 +15,7 @@ use crate::engine::shared::EngineShared;
 /// Bounds the time for one page if the blocks have few entries of interest.
 const BLOCKS_PER_PAGE_MAX: usize = 256;
 
-/// Unstable. The next entries of several partitions.
-#[doc(hidden)]
+/// The next entries of several partitions.
 #[derive(Debug, Default)]
 pub struct CatchUpPage {
     /// In arrival order, except that each origin's entries in a partition are in sequence order.
@@ -25,17 +24,20 @@ pub struct CatchUpPage {
     pub skips: BTreeMap<Partition, UnreadEntries>,
     /// The partitions with entries that have overtaken others, and cannot be read yet.
     pub with_early_entries: BTreeSet<Partition>,
+    /// Whether the log continues after this page.
     pub has_more: bool,
     /// Approximately when the newest of the entries arrived, in milliseconds since the Unix epoch.
     pub read_until_ms: u64,
 }
 
-/// Unstable. The writes to one partition that a reader at another replica needs.
-#[doc(hidden)]
+/// The writes to one partition that a reader at another replica needs.
 #[derive(Clone, Debug, Default)]
 pub struct WantedWrites {
+    /// The writes that the reader has.
     pub after: VersionVector,
+    /// The origins that `after` omits.
     pub after_retired: RetiredOrigins,
+    /// The last wanted write of each origin.
     pub until: VersionVector,
     /// All writes of these origins are wanted.
     pub until_retired: RetiredOrigins,

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use sojourn_model::directory::decision::is_session_list;
-use sojourn_model::directory::erasure::ERASURE_REASON;
-use sojourn_model::session::codec::EndingPrefix;
+use sojourn_model::internal::EndingPrefix;
+use sojourn_model::internal::erasure::ERASURE_REASON;
 use sojourn_model::session::{Key, Partition, Session, SessionState, SessionValidity, SessionView};
 
 use super::key_feed::RecordKeyReceiver;
@@ -59,7 +59,7 @@ impl EngineShared {
                 .then(|| view.without_content().encode())?
         };
         let principal = view.take_auth_state().ok()?.map_or("", |login| login.principal);
-        self.format_12.try_use().then(|| EndingPrefix { principal, replaced }.prepend_to(encoded))
+        Some(EndingPrefix { principal, replaced }.prepend_to(encoded))
     }
 
     /// A patch changes only attributes, which in the global partition are a policy's.

@@ -1,7 +1,7 @@
 //! The feeds that other modules read from the engine: local commits, log entries, keys to query peers about,
 //! and the last states of ended sessions.
 
-mod catch_up;
+pub(crate) mod catch_up;
 pub(super) mod commits;
 pub(super) mod ended_cache;
 mod endings;
@@ -10,7 +10,6 @@ pub(super) mod key_feed;
 mod log;
 pub(super) mod repairs;
 
-pub use catch_up::{CatchUpPage, WantedWrites};
 pub use commits::CommitFeed;
 pub use key_feed::RecordKeyReceiver;
 pub use log::UnreadEntries;

@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use sojourn_model::session::carry_over::{CarryOver, carry_over, has_replaced_copy, is_displaced_while_live};
-use sojourn_model::session::late_delete::{Eviction, restore_after_late_delete};
+use sojourn_model::internal::carry_over::{
+    CarryOver, carry_over, has_replaced_copy, is_displaced_while_live,
+};
+use sojourn_model::internal::late_delete::{Eviction, restore_after_late_delete};
 use sojourn_model::session::{CreationMetadata, Dot, Key, ReplicaId, Session, SessionView};
 
 use super::merge::MergeOutcome;

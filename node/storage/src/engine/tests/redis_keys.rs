@@ -4,7 +4,7 @@ use sojourn_base::env::{Rng, SharedRng};
 use sojourn_model::command::{
     NewRedisKeyProperties, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite, SetMemberChanges, TtlChange,
 };
-use sojourn_model::session::carry_over::recreate_as_rewrite;
+use sojourn_model::internal::carry_over::recreate_as_rewrite;
 
 use sojourn_model::session::retention::UNLIMITED_TIMEOUT_MS;
 use sojourn_model::session::{AuthState, RedisKeyGeneration, ReplicaId, SessionValidity};
@@ -222,13 +222,24 @@ async fn outdated_copy_is_not_carried_over() {
         let later_ms = BOUNDARY_MS + 60 * DAY_MS;
         eu.engine.shutdown().await;
         let eu = Region { engine: eu.node.open(), node: eu.node };
-        eu.engine.format_switch().set_supported(ending != "previous format");
         eu.at(later_ms).write(creation(1), field("first", ""), TtlChange::Keep).await;
         eu.at(later_ms + 1).set(field("new", ""), DAY_MS).await;
         if ending != "expired" {
             us.at(later_ms + 2).set(field("stale", ""), DAY_MS).await;
         }
-        us.at(later_ms + 2).receive_transfer(&eu).await;
+        let mut state = eu.state().await.unwrap();
+        // Data format 7 did not record a key's predecessor.
+        if let (sojourn_model::session::SessionState::Live(body), "previous format") =
+            (&mut state.root, ending)
+        {
+            body.sets.clear();
+        }
+        let coverage = partition_coverage(eu.engine.version_vector_for_peers(Partition(0)));
+        us.at(later_ms + 2)
+            .engine
+            .merge_peer_records(Partition(0), vec![(key(1), state.encode())], coverage)
+            .await
+            .unwrap();
         assert_eq!(us.fields().await, ["new"], "{ending}");
     }
 }

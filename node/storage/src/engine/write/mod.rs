@@ -5,7 +5,6 @@ mod admission;
 mod apply;
 mod commit;
 mod dry_run;
-pub(super) mod format;
 mod prune;
 mod redact;
 mod redis_key;

@@ -1,10 +1,10 @@
 //! Prunes a record's tombstones in a write of its own. The caller must hold the partition's lock.
 
 use sojourn_model::command::Command;
-use sojourn_model::directory::login_history;
+use sojourn_model::internal::login_history;
 use sojourn_model::session::pruning::EntryCounts;
 use sojourn_model::session::{Key, SessionView};
-use sojourn_model::step::{SessionCommandError, WriteFormat};
+use sojourn_model::step::SessionCommandError;
 
 use super::ExecuteOptions;
 use crate::engine::EngineError;
@@ -65,10 +65,7 @@ impl EngineShared {
             .and_then(|view| view.count_entries())
             .is_ok_and(is_due);
         // A record that awaits repair lacks writes that the partition has received.
-        if !is_due
-            || partition.incomplete_record_keys().contains(&key)
-            || self.format_switch.select() == WriteFormat::V7
-        {
+        if !is_due || partition.incomplete_record_keys().contains(&key) {
             return Ok(false);
         }
         let mut session = self.decode_stored_session(&record)?;

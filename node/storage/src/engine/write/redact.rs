@@ -1,7 +1,7 @@
 //! Drops an erased principal's data from a record of the global partition, even if that record has expired.
 
 use bytes::Bytes;
-use sojourn_model::directory::erasure::redaction::Redaction;
+use sojourn_model::internal::erasure::redaction::Redaction;
 use sojourn_model::session::{Key, Session};
 
 use crate::engine::partition::deltas::ChangedRecordParts;

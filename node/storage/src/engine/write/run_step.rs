@@ -2,9 +2,9 @@
 //! excerpt of the record, with the same result as on the whole session.
 
 use bytes::Bytes;
-use sojourn_model::command::{Command, RedisKeyAction};
+use sojourn_model::command::Command;
 use sojourn_model::session::codec::excerpt;
-use sojourn_model::step::{SessionCommandError, StepContext, StepOutput, WriteFormat, step, step_in_format};
+use sojourn_model::step::{SessionCommandError, StepContext, StepOutput, step};
 
 use crate::engine::disk::corrupt_record_error;
 use crate::engine::error::EngineError;
@@ -88,11 +88,7 @@ impl EngineShared {
         ctx: &StepContext<'_>,
     ) -> Result<(StepOutput, Bytes), EngineError> {
         let session = old_record.map(|old_record| self.decode_stored_session(old_record)).transpose()?;
-        // Only logins and new Redis keys depend on the format, so no other write may commit the cluster to it.
-        let is_login = command.changes().is_some_and(|changes| changes.set_auth.is_some());
-        let creates_key = matches!(command, Command::WriteRedisKey(write) if matches!(write.action, RedisKeyAction::CreateOrReplace(_)));
-        let format = if is_login || creates_key { self.format_switch.select() } else { WriteFormat::V7 };
-        let step = step_in_format(session, command, ctx, format)?;
+        let step = step(session, command, ctx)?;
         let record = match (&step.fragment, old_record) {
             (None, old_record) => old_record.cloned().unwrap_or_default(),
             (Some(_), _) => step.state.encode(),

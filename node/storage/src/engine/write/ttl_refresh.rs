@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_model::command::{Command, RedisKeyAction, RedisKeyWrite, TtlChange};
+use sojourn_model::internal::ttl_refresh::{is_small_refresh, refresh_timestamp};
 use sojourn_model::session::hlc::timestamp_from_wall_ms;
-use sojourn_model::session::ttl_refresh::{is_small_refresh, refresh_timestamp};
 use sojourn_model::session::{Key, SessionView};
 
 use super::ExecuteOptions;

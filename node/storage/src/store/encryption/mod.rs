@@ -22,7 +22,7 @@ use smallvec::SmallVec;
 use sojourn_base::env::{Rng, SharedRng};
 use zeroize::Zeroizing;
 
-use super::keys::{DISK_FORMAT_VERSION, DataKeySalts, FormatVersion, StoreMetadataValue, WrappedKeys};
+use super::keys::{DataKeySalts, StoreMetadataValue, WrappedKeys};
 use super::{Batch, BatchParts, KeyValuePair, PurgeProgress, Store, StoreError, Tree};
 pub use disk_key::DiskKeys;
 
@@ -87,7 +87,7 @@ impl EncryptedStore {
                 // Use a random data key, so that the cluster key alone cannot decrypt new values.
                 secrets.push(rng.with(|rng| rng.random()));
                 disk_keys.wrap_data_keys(&secrets, rng)?.put(&mut batch);
-                FormatVersion(DISK_FORMAT_VERSION).put(&mut batch);
+                super::check_and_upgrade_format_version(&*inner)?;
             }
             None if wrapped.0.is_empty() => secrets.push(derive_data_key(key, &salt)),
             None => {

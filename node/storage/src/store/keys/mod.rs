@@ -22,8 +22,8 @@ use super::{Batch, Store, StoreError, Tree};
 #[doc(hidden)]
 pub use crate::compat::store_keys::*;
 
-/// The version of the on-disk data format that this release writes, which is stored in [`FormatVersion`]. A
-/// release can open its own format and all earlier ones.
+/// The data format that this release writes once the cluster's upgrade is finalized. A release can open its own format
+/// and all earlier ones. [`FormatVersion`] is the oldest format whose release may open a store.
 ///
 /// - Format 4 adds per-node disk encryption keys ([`WrappedKeys`]).
 /// - Format 5 stores the changed fields of large sessions in [`Tree::Deltas`]. An earlier release would miss
@@ -40,7 +40,8 @@ pub use crate::compat::store_keys::*;
 /// - Format 11 adds the cluster's access rules. An earlier release would ignore them, and accept revoked API keys.
 /// - Format 12 adds erasures, and the principal in the log entry that ends a session. A partition's metadata
 ///   records the latest expiry of its deleted records.
-pub const DISK_FORMAT_VERSION: u32 = 12;
+/// - Format 13 adds the cluster record: the cluster's data format, and its default for `replication.minority`.
+pub const DISK_FORMAT_VERSION: u32 = 13;
 
 /// A key of [`Tree::Meta`] that exists from a repair that could not determine which records were lost, until the node has
 /// copied its partitions from other replicas.
@@ -54,6 +55,9 @@ pub(crate) const PURGE_SCHEDULE_KEY: [u8; 1] = [16];
 
 /// A key of [`Tree::Meta`] that exists from the start of a database purge until the next change to a stored record.
 pub(crate) const RECORDS_UNCHANGED_KEY: [u8; 1] = [17];
+
+/// The key of [`Tree::Meta`] that stores the cluster record.
+pub(crate) const CLUSTER_RECORD_KEY: [u8; 1] = [18];
 
 /// The format version that [`prepend_version_byte`] puts at the start of a stored value.
 pub const VALUE_FORMAT_VERSION: u8 = 1;

@@ -20,11 +20,13 @@ use std::time::Duration;
 
 use super::super::StoreError;
 use super::super::files::{io_error_mapper, list_file_names, read_if_present, replace_file, sync_directory};
+use super::super::format::PREVIOUS_DATA_FORMAT;
+use super::super::keys::DISK_FORMAT_VERSION;
 use super::database::DATA_FILE;
 use super::recovery::identity;
 
 /// The first line of `CURRENT` is this text and the data format that introduced the directory's layout. Until a
-/// migration has finished, the content of the old file follows.
+/// migration has finished, the content of the old file follows. A finalized upgrade raises the number.
 const FORMAT_PREFIX: &str = "sojourn store format ";
 const DIRECTORY_FORMAT: u32 = 9;
 const FORMAT_FILE: &str = "CURRENT";
@@ -70,11 +72,12 @@ impl DataDirectory {
             Self { path: path.to_owned(), legacy_layout: None, _lock: acquire_directory_lock(path)? };
         let file = read_if_present(&path.join(FORMAT_FILE))?;
         let text = String::from_utf8_lossy(file.as_deref().unwrap_or_default());
-        if let Some(format) = text.lines().next().and_then(parse_format).filter(|it| *it > DIRECTORY_FORMAT) {
+        let format = text.lines().next().and_then(parse_format);
+        if let Some(format) = format.filter(|it| *it > DISK_FORMAT_VERSION) {
             let detail = format!("a newer release wrote it in format {format}; run the newer release");
             return Err(StoreError::Unusable { detail });
         }
-        if text == format_text(None) {
+        if text == format_text(None) || format > Some(PREVIOUS_DATA_FORMAT) {
             return Ok(directory);
         }
         // The other files reveal the current layout, so a corrupt format file can be replaced.
@@ -112,6 +115,18 @@ impl DataDirectory {
 
     pub(super) fn save_format(&self, migrating_from: Option<&LegacyLayout>) -> Result<(), StoreError> {
         replace_file(&self.path, FORMAT_FILE, format_text(migrating_from).as_bytes())
+    }
+
+    /// Makes releases before `format` reject the directory before they open the database, which would change its files.
+    pub(super) fn require_format(&self, format: u32) -> Result<(), StoreError> {
+        let text = format!("{FORMAT_PREFIX}{format}\n").into_bytes();
+        // The previous release accepts only the number of the layout.
+        if format <= PREVIOUS_DATA_FORMAT
+            || read_if_present(&self.path.join(FORMAT_FILE))?.as_ref() == Some(&text)
+        {
+            return Ok(());
+        }
+        replace_file(&self.path, FORMAT_FILE, &text)
     }
 
     pub(super) fn contains(&self, name: impl AsRef<Path>) -> Result<bool, StoreError> {

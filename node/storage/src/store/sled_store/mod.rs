@@ -37,6 +37,7 @@ pub use self::maintenance::{MaintenanceProgress, should_compact};
 use self::recovery::identity;
 use self::recovery::log_range::LogRangeFile;
 use self::segments::{SegmentLog, SegmentWriter, StoredValue};
+use super::keys::{FormatVersion, StoreMetadataValue};
 use super::log_files::LogFiles;
 use super::{Batch, BatchParts, KeyValuePair, PurgeProgress, Store, StoreConfig, StoreError, Tree};
 
@@ -86,7 +87,7 @@ impl SledStore {
         let segments = recovery::open_database(&directory, config.cache_bytes)?;
         identity::save(&directory.path, &segments)?;
         let log_files = LogFiles::open(&directory.log_path())?;
-        Ok(Arc::new(Self {
+        let store = Self {
             config,
             maintenance: Mutex::default(),
             segments,
@@ -97,7 +98,18 @@ impl SledStore {
             log_range: Mutex::new(LogRangeFile::open(&directory.path, log_files.end())?),
             log_files,
             directory,
-        }))
+        };
+        store.copy_format_to_directory()?;
+        Ok(Arc::new(store))
+    }
+
+    fn copy_format_to_directory(&self) -> Result<(), StoreError> {
+        match FormatVersion::get(self) {
+            Ok(Some(FormatVersion(format))) => self.directory.require_format(format),
+            Err(error) if error.is_disk_failure() => Err(error),
+            // The store accepts any value under this key. The format check reports a malformed one.
+            Ok(None) | Err(_) => Ok(()),
+        }
     }
 
     /// Returns the store's disk usage, for metrics and status reports.
@@ -217,6 +229,7 @@ impl Store for SledStore {
             writer.sync(&self.directory.database_path(DatabaseRole::Current))?;
             if self.has_unsaved_identity.swap(false, Ordering::Relaxed) {
                 identity::save(&self.directory.path, &self.segments)?;
+                self.copy_format_to_directory()?;
             }
             Ok(())
         })

@@ -16,9 +16,9 @@ use super::{ClientContext, client_host_name};
 use crate::full_level::blackboard::SimulationPhase;
 use crate::full_level::direct_client::SingleNodeClient;
 use crate::full_level::node::SimNode;
-use crate::plan::admission::{AdmissionAction, AdmissionRace, LoginSource, PREVIOUS_CLUSTER};
-use crate::plan::{NodeId, generate_admission_races};
-use crate::record::{
+use crate::internal::plan::admission::{AdmissionAction, AdmissionRace, LoginSource, PREVIOUS_CLUSTER};
+use crate::internal::plan::{NodeId, generate_admission_races};
+use crate::internal::record::{
     AdmissionEvent, AdmissionOutcome, AdmissionResponse, NodeState, RunEvent, START_UNIX_MS,
 };
 

@@ -14,8 +14,8 @@ use tonic::{Request, Status};
 use tonic_types::StatusExt;
 
 use super::super::ClientContext;
-use crate::plan::admission::{AdmissionAction, LoginSource, Logout, RaceSession};
-use crate::record::AdmissionOutcome;
+use crate::internal::plan::admission::{AdmissionAction, LoginSource, Logout, RaceSession};
+use crate::internal::record::AdmissionOutcome;
 use crate::session_content::{REVOKE_REASON, principal_name};
 
 /// A node spends a share of this on replicas that do not respond, and then continues without them.

@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
-use crate::plan::redis::{KeyKind, WorkloadCommand, WorkloadKey};
+use crate::internal::plan::redis::{KeyKind, WorkloadCommand, WorkloadKey};
 
 /// The TTL of web sessions, in seconds. It exceeds the largest clock offset, so that no session expires.
 const SESSION_TTL_S: u64 = 7 * 24 * 3_600;

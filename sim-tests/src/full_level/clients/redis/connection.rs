@@ -16,7 +16,7 @@ use crate::full_level::certificates::{CLUSTER_ID, REDIS_PASSWORD};
 use crate::full_level::clients::{ClientContext, client_host_name};
 use crate::full_level::config::REDIS_PORT;
 use crate::full_level::node::SimNode;
-use crate::record::RedisReply;
+use crate::internal::record::RedisReply;
 
 /// How long a client waits for a connection, a send or a reply.
 const IO_TIMEOUT: Duration = Duration::from_secs(3);

@@ -15,9 +15,11 @@ pub(super) use self::connection::RedisConnection;
 use super::{ClientContext, RETRY_INTERVAL};
 use crate::full_level::blackboard::{AbsenceStage, SimulationPhase};
 use crate::full_level::node::SimNode;
-use crate::plan::redis::{KeyKind, RedisClientTask, ScheduledRedisTask, WorkloadCommand, WorkloadKey};
-use crate::plan::{FaultClass, NodeId, generate_redis_tasks};
-use crate::record::{NodeState, RedisReply, RedisRequest, RunEvent};
+use crate::internal::plan::redis::{
+    KeyKind, RedisClientTask, ScheduledRedisTask, WorkloadCommand, WorkloadKey,
+};
+use crate::internal::plan::{FaultClass, NodeId, generate_redis_tasks};
+use crate::internal::record::{NodeState, RedisReply, RedisRequest, RunEvent};
 
 const LOCK_TTL_MS: u64 = 2_500;
 const KEYS_DELETED_DURING_ABSENCE: u64 = 4;

@@ -2,9 +2,9 @@
 
 use sojourn_base::status::Failure;
 use sojourn_model::directory::Principal;
-use sojourn_model::directory::erasure::redaction::{read_names, redact_import};
-use sojourn_model::directory::erasure::{Erasure, read_list_keys};
 use sojourn_model::directory::period::{logout_check_time_ms, logout_record_key};
+use sojourn_model::internal::erasure::redaction::{read_names, redact_import};
+use sojourn_model::internal::erasure::{Erasure, read_list_keys};
 use sojourn_model::session::{Key, Session};
 
 use crate::coordinator::{Deadline, PrincipalName, RequestCoordinator, ResolvedWriteOptions};

@@ -12,11 +12,11 @@ mod tracker;
 
 use sojourn_base::env::Rng;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_model::directory::erasure::redaction::{Redaction, read_listed_entries};
-use sojourn_model::directory::erasure::{
+use sojourn_model::directory::period::{PRINCIPAL_RECORD_TIME_BUCKET_MS, logout_record_key};
+use sojourn_model::internal::erasure::redaction::{Redaction, read_listed_entries};
+use sojourn_model::internal::erasure::{
     ERASURE_REASON, Erasure, changes_to_replace_name, hash_principal, read_list_keys,
 };
-use sojourn_model::directory::period::{PRINCIPAL_RECORD_TIME_BUCKET_MS, logout_record_key};
 use sojourn_model::session::{Key, Session};
 use sojourn_proto::directory::v1 as pb;
 use sojourn_storage::engine::Durability;
@@ -35,7 +35,7 @@ impl RequestCoordinator {
     /// Unstable. Logs a principal out globally, and starts the removal of their data from all nodes.
     ///
     /// # Errors
-    /// The name is invalid, a node lacks data format 12, or the write failed.
+    /// The name is invalid, or the write failed.
     #[doc(hidden)]
     pub async fn erase_principal(
         &self,

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use sojourn_base::status::Failure;
 use sojourn_membership::Node;
-use sojourn_model::directory::erasure::Erasure;
-use sojourn_model::directory::erasure::progress::{ErasureId, NodeProgress};
 use sojourn_model::directory::period::PRINCIPAL_RECORD_TIME_BUCKET_MS;
+use sojourn_model::internal::erasure::Erasure;
+use sojourn_model::internal::erasure::progress::{ErasureId, NodeProgress};
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::directory::v1::{self as pb, ErasureStage};
 

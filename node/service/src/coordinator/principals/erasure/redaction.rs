@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sojourn_base::status::{Failure, Reason};
-use sojourn_model::directory::erasure::redaction::{Redaction, read_listed_entries, read_names};
-use sojourn_model::directory::erasure::{Erasure, hash_principal, read_list_keys};
 use sojourn_model::directory::period::logout_record_key;
 use sojourn_model::directory::{Principal, SessionListEntry};
+use sojourn_model::internal::erasure::redaction::{Redaction, read_listed_entries, read_names};
+use sojourn_model::internal::erasure::{Erasure, hash_principal, read_list_keys};
 use sojourn_model::session::{Key, Session};
 
 use super::scan::RecordScan;

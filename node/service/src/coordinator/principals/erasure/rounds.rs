@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::join_all;
 use sojourn_base::status::Failure;
-use sojourn_model::directory::erasure::progress::{NodeProgress, Watermark};
+use sojourn_model::internal::erasure::progress::{NodeProgress, Watermark};
 use sojourn_model::session::Partition;
 use tokio::time::sleep;
 

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_model::command::Command;
 use sojourn_model::directory::Principal;
-use sojourn_model::directory::erasure::{ERASURE_REASON, Erasure, hash_principal};
 use sojourn_model::directory::period::logout_check_time_ms;
+use sojourn_model::internal::erasure::{ERASURE_REASON, Erasure, hash_principal};
 use sojourn_model::session::{AuthState, Key, Partition, Session, SessionView};
 
 use super::redaction::RedactionTargets;

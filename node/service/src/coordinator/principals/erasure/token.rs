@@ -2,7 +2,7 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use sojourn_model::directory::erasure::progress::ErasureId;
+use sojourn_model::internal::erasure::progress::ErasureId;
 use sojourn_model::session::{Dot, Key, Origin, ReplicaId};
 
 const TAG_DIGITS: usize = 16;

@@ -4,8 +4,8 @@ use sojourn_base::status::Failure;
 use sojourn_membership::{Node, NodeState};
 use sojourn_model::command::Create;
 use sojourn_model::directory::NamespacePolicy;
-use sojourn_model::directory::erasure::Erasure;
-use sojourn_model::directory::erasure::progress::{ErasureId, NodeProgress, Watermark};
+use sojourn_model::internal::erasure::Erasure;
+use sojourn_model::internal::erasure::progress::{ErasureId, NodeProgress, Watermark};
 use sojourn_model::session::{Key, ReplicaId, Session, SessionLimits};
 use tokio::sync::{Mutex, watch};
 
@@ -88,7 +88,6 @@ impl RequestCoordinator {
 
     /// Must precede the write of an erasure, so that a restarted node searches for it.
     pub(super) async fn enable_erasures(&self, deadline: Deadline) -> Result<(), Failure> {
-        self.require_format_12("erasure")?;
         if !self.has_had_erasures().await? {
             self.set_cluster_wide_flag(self.erasures.flag_key(), INTERNAL_NAMESPACE, deadline).await?;
         }

@@ -33,7 +33,6 @@ impl Transaction<'_> {
         statuses: &[RedisKeyStatus],
         mut writes: Vec<(usize, RedisKeyWrite)>,
     ) -> Result<PartitionOwnerResponse, Failure> {
-        self.service.postpone_late_logins(&mut writes);
         let mut moved = MovedLogins::new();
         if writes.iter().any(|(_, write)| imported_login(write).is_some()) {
             moved =

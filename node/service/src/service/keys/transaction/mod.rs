@@ -23,6 +23,7 @@ use sojourn_base::env::Rng;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::RedisKeyWrite;
+use sojourn_model::internal::ttl_refresh::may_be_refreshed_lazily;
 use sojourn_model::session::{Key, RedisKeyGeneration, SessionView};
 use sojourn_replication::PartitionOwner;
 use tokio::sync::SemaphorePermit;
@@ -176,7 +177,6 @@ impl<'a> Transaction<'a> {
         + Send,
     ) -> Result<RequestMethod, Failure> {
         let service = self.service;
-        let generations_enabled = access.may_write && service.try_upgrade_data_format(self.deadline).await?;
         let mut script_reruns = 0;
         let mut conflicts = 0;
         let mut paused_key_count = 0;
@@ -209,7 +209,7 @@ impl<'a> Transaction<'a> {
             let policy = service.coordinator.load_namespace_policy_for_redis(&self.namespace).await?;
             let now_ms = service.coordinator.engine.trusted_wall_ms()?;
             let statuses = self.load_key_statuses(&policy, now_ms).await?;
-            if self.resolve_old_format_records(&statuses, &policy, access, generations_enabled).await? {
+            if self.resolve_old_format_records(&statuses, &policy).await? {
                 continue;
             }
             let keys_may_exist_on_other_nodes = service
@@ -223,10 +223,7 @@ impl<'a> Transaction<'a> {
                 keys_may_exist_on_other_nodes,
             };
             let key_views = self.key_states.iter().zip(&statuses).map(|(slot, &status)| {
-                Ok((
-                    &*slot.key_name,
-                    self.build_key_view_for_redis_command(slot, status, generations_enabled)?,
-                ))
+                Ok((&*slot.key_name, self.build_key_view_for_redis_command(slot, status)?))
             });
             match handler(key_views.collect::<Result<_, Failure>>()?, &context) {
                 CommandHandlerOutcome::NeedsMoreKeys(_) if script_reruns >= SCRIPT_RERUNS_MAX => {
@@ -280,7 +277,7 @@ impl<'a> Transaction<'a> {
     fn keys_with_lazy_refreshes(&self) -> Option<Vec<Key>> {
         let may_lack_refresh = |slot: &&TransactionKeyState| {
             SessionView::open(&slot.encoded_record, &self.service.coordinator.decode_limits)
-                .is_ok_and(|view| self.service.may_have_lazy_refresh(&view))
+                .is_ok_and(|view| may_be_refreshed_lazily(&view))
         };
         let keys: Vec<Key> =
             self.key_states.iter().filter(may_lack_refresh).map(|slot| slot.record_key).collect();
@@ -468,8 +465,6 @@ impl<'a> Transaction<'a> {
         &mut self,
         statuses: &[RedisKeyStatus],
         policy: &RedisKeyPolicy,
-        access: RedisKeyAccessMode,
-        generations_enabled: bool,
     ) -> Result<bool, Failure> {
         let mut unresolved = Vec::new();
         for (index, (slot, status)) in self.key_states.iter().zip(statuses).enumerate() {
@@ -492,14 +487,8 @@ impl<'a> Transaction<'a> {
         self.release_locks();
         for index in unresolved {
             let slot = &mut self.key_states[index];
-            let can_reuse_base = generations_enabled || !access.may_write;
-            let resolve = self.service.resolve_old_format_record(
-                &self.namespace,
-                slot,
-                policy,
-                can_reuse_base,
-                self.deadline,
-            );
+            let resolve =
+                self.service.resolve_old_format_record(&self.namespace, slot, policy, self.deadline);
             Box::pin(resolve).await?;
         }
         Ok(true)
@@ -521,27 +510,24 @@ impl<'a> Transaction<'a> {
     /// Builds the view of a Redis key that is passed to the command's handler.
     ///
     /// A key that was written in data format 5 can have several records. If they were searched, the view
-    /// includes the result: the key's status, and the latest expiry time that a new record may have.
+    /// has the status of the newest one.
     fn build_key_view_for_redis_command<'r>(
         &self,
         slot: &'r TransactionKeyState,
         status: RedisKeyStatus,
-        generations_enabled: bool,
     ) -> Result<RedisKeyView<'r>, Failure> {
         let mut key_view = self.key_view_from_record(slot, status)?;
         key_view.record_key = slot.record_key;
-        key_view.allows_format_10 = self.service.coordinator.format_10.is_supported();
         let legacy_generation =
             slot.old_format_record_search.as_ref().map_or(0, |resolution| resolution.key_recreation_count);
-        key_view.can_recreate_key_in_same_record = key_view.redis_key_generation != RedisKeyGeneration::NONE
-            || generations_enabled && legacy_generation == 0;
+        key_view.can_recreate_key_in_same_record =
+            key_view.redis_key_generation != RedisKeyGeneration::NONE || legacy_generation == 0;
         if let Some(resolution) = slot
             .old_format_record_search
             .as_ref()
             .filter(|candidate| candidate.found_record_hash == record_version(&slot.encoded_record))
         {
             key_view.status = resolution.status_if_no_record_is_live.unwrap_or(key_view.status);
-            key_view.expiry_limit_if_recreated_ms = resolution.expiry_limit_if_recreated_ms;
         }
         Ok(key_view)
     }

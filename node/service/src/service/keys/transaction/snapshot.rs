@@ -13,13 +13,12 @@ use crate::service::keys::{
     KeyRequestContext, RedisKeyAccessMode, RedisKeyService, RedisKeyStatus, RedisKeyView,
 };
 
-/// Unstable. A live key as it was at one moment.
-#[doc(hidden)]
+/// A live key as it was at one moment.
 pub struct KeySnapshot {
+    /// The encoded record.
     pub record: Bytes,
     status: RedisKeyStatus,
     record_key: Key,
-    allows_format_10: bool,
 }
 
 impl KeySnapshot {
@@ -28,7 +27,6 @@ impl KeySnapshot {
         let view = SessionView::open(&self.record, &DecodeLimits::default())?;
         Ok(RedisKeyView {
             record_key: self.record_key,
-            allows_format_10: self.allows_format_10,
             ..RedisKeyView::new(&self.record, view, self.status, "")
         })
     }
@@ -50,7 +48,6 @@ impl RedisKeyService {
                     record: key.live_key.as_ref()?.record_view.record().clone(),
                     status: key.status,
                     record_key: key.record_key,
-                    allows_format_10: key.allows_format_10,
                 })
             });
             CommandHandlerOutcome::Commit(Vec::new())

@@ -71,7 +71,7 @@ impl Transaction<'_> {
             record_keys: slots().map(|slot| slot.record_key).collect(),
             operation: PartitionOwnerOperation::StandBy { coordinator, commit },
         };
-        // A neighbor that has failed, or that runs release 08c6f67b, must not stop the commit.
+        // A neighbor that has failed must not stop the commit.
         drop(self.service.send_to_partition_owner(standby, request, self.deadline).await);
         Some(standby)
     }

@@ -1,21 +1,16 @@
-"""The change feed during an upgrade from a release without event IDs."""
+"""The change feed across an upgrade from a release without event IDs."""
 
 import json
-
-import pytest
 
 from tests.feed.consumer import Consumer, login, logout, restart
 from tests.forward.application import FAST_FEED, Application
 from tests.support.cluster import Cluster
 from tests.support.polling import wait_until
-from tests.support.processes import run_combined
 from tests.support.webhook import Webhook
 
 
-def test_old_cursors_and_old_clients_resume(pytestconfig, binaries, tmp_path):
-    if not pytestconfig.option.old_binaries:
-        pytest.skip("the previous release is missing: pass --old-binaries")
-    with Cluster(pytestconfig.option.old_binaries.resolve(), tmp_path, eu=1, us=1) as cluster:
+def test_old_cursors_and_old_clients_resume(legacy_binaries, old_binaries, binaries, tmp_path):
+    with Cluster(legacy_binaries, tmp_path, eu=1, us=1) as cluster:
         first, last = cluster.start().nodes
         ended = []
 
@@ -35,14 +30,12 @@ def test_old_cursors_and_old_clients_resume(pytestconfig, binaries, tmp_path):
         away.cursor.write_bytes(moving.cursor.read_bytes())
         log_in_and_out()
 
-        restart(first, binaries)
+        cluster.restart_together(binaries, old_binaries)
         for region in cluster.regions:
             log_in_and_out()
             moving.options = ("--region", region)
             moving.catch_up("revoked", ended)
         cluster.binaries = binaries
-        words = ["watch", "shop", "--states", "--region", "eu"]
-        assert "upgrade all nodes" in run_combined(*cluster.command_at(first), *words, status=None, timeout=60)
 
         restart(last, binaries)
         log_in_and_out()
@@ -55,13 +48,12 @@ def test_old_cursors_and_old_clients_resume(pytestconfig, binaries, tmp_path):
         assert not away.events("missed") + moving.events("missed")
 
 
-def test_old_nodes_can_be_archived_but_need_an_upgrade_to_forward(binaries, pytestconfig, tmp_path, stack):
-    old = (pytestconfig.option.old_binaries or pytest.skip("this needs --old-binaries")).resolve()
+def test_old_nodes_can_be_archived_but_need_an_upgrade_to_forward(binaries, legacy_binaries, tmp_path, stack):
     webhook = stack.enter_context(Webhook(tmp_path / "webhook")).start()
     cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=1))
     cluster.configure(FAST_FEED)
     (node,) = cluster.nodes
-    node.start(old)
+    node.start(legacy_binaries)
     node.wait_until_ready()
     app = Application(cluster, tmp_path, stack)
     app.cli("watch", f"--cursor={tmp_path}/cursor", "--count=0")

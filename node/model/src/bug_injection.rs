@@ -11,7 +11,7 @@
 macro_rules! injected_bugs {
     (
         core { $($core:ident $core_name:literal $core_what:literal),* $(,)? }
-        full { $($(#[$attribute:meta])* $full:ident $full_name:literal $full_what:literal),* $(,)? }
+        full { $($full:ident $full_name:literal $full_what:literal),* $(,)? }
     ) => {
         /// A bug that can be enabled on purpose, to verify that the simulator detects it. Unless its
         /// description says otherwise, the simulator must detect it in both modes: core logic only, and whole
@@ -19,7 +19,7 @@ macro_rules! injected_bugs {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum InjectedBug {
             $(#[doc = $core_what] $core,)*
-            $(#[doc = concat!($full_what, " Only the full level can detect it.")] $(#[$attribute])* $full),*
+            $(#[doc = concat!($full_what, " Only the full level can detect it.")] $full),*
         }
 
         impl InjectedBug {
@@ -164,12 +164,11 @@ injected_bugs! {
         FeedBeginsTooLate "feed-begins-too-late" "A change feed that resumes from a cursor skips one write (I25).",
         FeedTellsTwice "feed-tells-twice" "The change feed emits an incoming entry that it has already read from the log (I25).",
         // Adoption and restores.
-        /// Unstable.
-        #[doc(hidden)]
         AdoptionMissesNamespaceLogout "adoption-misses-namespace-logout" "A session without a login proof counts as created at the switch, so it escapes an earlier namespace logout (G2).",
-        /// Unstable.
-        #[doc(hidden)]
         RestoreSparesAdoptedSessions "restore-spares-adopted-sessions" "A restore takes an adoption for a new login, and exempts it from the backup's global logouts (G2).",
+        // Joining nodes.
+        NewcomerLinksEarly "newcomer-links-early" "A new node opens links before it knows its region, so its in-sync set ignores them (I17).",
+        NewcomerStaysUnknown "newcomer-stays-unknown" "A node that the Raft leader cannot reach keeps rejecting a new neighbor (G7).",
     }
 }
 

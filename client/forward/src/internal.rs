@@ -1,0 +1,5 @@
+//! Unstable. What only Sojourn's own crates may use. No release freezes it.
+
+pub mod json {
+    pub use crate::json::*;
+}

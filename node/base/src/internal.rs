@@ -1,0 +1,4 @@
+//! Unstable. What only Sojourn's own crates may use. No release freezes it.
+
+pub use crate::security::trust::TrustSummary;
+pub use crate::version::{commit, describe_build, set_commit, version_and_commit};

@@ -1,0 +1,26 @@
+//! Unstable. What only Sojourn's own crates may use. No release freezes it.
+
+pub use crate::access::cluster_rules::RedisRule;
+pub use crate::access::methods::Method;
+pub use crate::service::access_rules::AccessRuleService;
+pub use crate::service::export::RecordExportService;
+pub use crate::service::feed::ChangeFeedService;
+pub use crate::service::id_options::IdOptions;
+pub use crate::service::ids::django_session_id;
+pub use crate::service::keys::commands::CommandRoute;
+pub use crate::service::keys::scripts::ScriptStore;
+pub use crate::service::keys::settings::RedisKeySettings;
+pub use crate::service::keys::transaction::KeySnapshot;
+pub use crate::service::protobuf::encode_session;
+
+pub mod readiness {
+    pub use crate::readiness::*;
+}
+
+pub mod support {
+    pub use crate::service::support::*;
+}
+
+pub mod shards {
+    pub use crate::service::keys::shards::*;
+}

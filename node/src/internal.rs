@@ -1,0 +1,27 @@
+//! Unstable. What only Sojourn's own crates may use. No release freezes it.
+
+use std::sync::Arc;
+
+use sojourn_base::env::Environment;
+pub use sojourn_base::internal::{describe_build, set_commit, version_and_commit};
+use sojourn_config::internal::Settings;
+pub use sojourn_model::internal as model;
+pub use sojourn_service::internal as service;
+pub use sojourn_service::internal::readiness::fault_label;
+use sojourn_storage::store::Store;
+
+use crate::run::{DaemonResources, ProcessContext, RunError, run_with_resources};
+pub use crate::upgrade_state::UpgradeState;
+use crate::workers::supervise_workers;
+
+/// Runs a node inside another program, like [`crate::run::run_in_process`] but with every setting.
+pub async fn run_node(
+    process: &ProcessContext,
+    config: Settings,
+    env: Environment,
+    store: Arc<dyn Store>,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), RunError> {
+    run_with_resources(process, DaemonResources::default(), config, supervise_workers(env), store, shutdown)
+        .await
+}
