@@ -189,11 +189,20 @@ impl InSyncMachine {
     }
 
     fn eviction_wait(&self, id: ReplicaId, complaints: &Complaints) -> Duration {
+        let opponents = complaints.opponents(id);
+        let reaches_third_member = self.reports().any(|(other, _)| other != id && self.is_member(other));
+        let suspects_opponent = opponents
+            .iter()
+            .filter_map(|other| self.neighbors.get(other))
+            .any(|it| it.suspicion.is_undialable());
         match self.faults.get(&id) {
-            _ if complaints.opponents(id).intersection(&self.set.members).count() >= 2 => Duration::ZERO,
+            _ if opponents.intersection(&self.set.members).count() >= 2 => Duration::ZERO,
             Some(NodeFault::Disconnected) if !self.reaches_deciding_member() => Duration::ZERO,
             // Each end of a cut link would evict the other, so let a node that reaches both decide.
             Some(NodeFault::Disconnected) => 2 * CORROBORATION_WAIT,
+            // A blocked port looks like one silent link, until the probe of a third node has added up to a report.
+            Some(NodeFault::Slow) if reaches_third_member => 2 * CORROBORATION_WAIT,
+            None if suspects_opponent => 2 * CORROBORATION_WAIT,
             _ => CORROBORATION_WAIT,
         }
     }

@@ -42,6 +42,10 @@ impl Suspicion {
         self.symptom.is_some()
     }
 
+    pub(super) fn is_undialable(&self) -> bool {
+        self.symptom == Some(NodeFault::Undialable)
+    }
+
     fn advance(&mut self, elapsed: Duration, now: Duration) {
         if self.has_symptom() {
             self.symptom_time = (self.symptom_time + elapsed).min(SYMPTOM_TIME_MAX);

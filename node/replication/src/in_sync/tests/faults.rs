@@ -81,6 +81,22 @@ fn node_with_connections_in_one_direction_is_evicted() {
 }
 
 #[test]
+fn blocked_port_that_silences_one_link_never_evicts_its_healthy_end() {
+    for (blocked, healthy) in [(2, 3), (3, 2)] {
+        let mut region = Region::new(3, false);
+        let delay_ms = |from, to| u64::from(from != 1 && to != 1) * 60_000;
+        // The third node notices only when its next probe is overdue.
+        run_with_delays(&mut region, 650, delay_ms);
+        region.node_mut(1).replica.cannot_dial = [blocked].into();
+        for _ in 0..48 {
+            run_with_delays(&mut region, 25, delay_ms);
+            assert_ne!(state(&region, healthy), InSyncState::Excluded);
+        }
+        assert_eq!(region.readers(), [1, healthy]);
+    }
+}
+
+#[test]
 fn node_with_future_dated_writes_is_evicted() {
     let defer =
         |region: &mut Region, bad| region.nodes.iter_mut().for_each(|node| node.replica.defers = Some(bad));
