@@ -53,7 +53,8 @@ async fn finalize(
     let state = upgrade_state(views);
     let progress =
         |view: &&NodeStatusView| view.status.as_ref().ok().map(|it| (it.data_format, it.cluster_data_format));
-    let Some(newest) = views.iter().max_by_key(progress).filter(|_| state != UpgradeState::NotStarted) else {
+    let Some(newest) = views.iter().rev().max_by_key(progress).filter(|_| state != UpgradeState::NotStarted)
+    else {
         return Err(CliError::ChecksFailed("no node runs this release; upgrade all nodes first".to_owned()));
     };
     if !is_confirmed && matches!(state, UpgradeState::InProgress | UpgradeState::ReadyToFinalize) {
