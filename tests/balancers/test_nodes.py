@@ -26,7 +26,8 @@ CONNECTIONS = 40
 @pytest.fixture(scope="module")
 def cluster(binaries, directory):
     with Cluster(binaries, directory, eu=3, us=3) as cluster:
-        cluster.up(config="http.tls = true").settle()
+        # The last node of a region keeps serving, so that the callers move at each of the three steps.
+        cluster.up(config="http.tls = true\nreplication.minority = 'serve'").settle()
         yield cluster
 
 
