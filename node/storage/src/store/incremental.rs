@@ -5,7 +5,7 @@ use super::{Batch, StoreError};
 /// The consecutive parts of one batch, which must not change the replication log.
 pub type BatchParts<'a> = &'a mut dyn Iterator<Item = Result<Batch, StoreError>>;
 
-/// The result of one step of [`Store::purge_before`].
+/// The result of one step of `Store::purge_before`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PurgeProgress {
     /// More steps remain.
