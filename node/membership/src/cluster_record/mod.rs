@@ -75,7 +75,7 @@ impl ClusterRecord {
     }
 
     fn merge(self, other: Self) -> Self {
-        // No message may lock this release out of its own disk.
+        // Cap the format, so that this release can always reopen its data directory.
         let required_format = self.required_format.max(other.required_format.min(DISK_FORMAT_VERSION));
         let cluster_format = self.cluster_format.max(other.cluster_format.min(required_format));
         Self { required_format, cluster_format, minority: self.minority.or(other.minority) }

@@ -113,7 +113,7 @@ impl ReplicationContext {
         end
     }
 
-    /// A new node may start from a membership that does not list it yet. It could not tell which links lead to its
+    /// A new node may start from a membership that does not list it yet. It could not determine which links lead to its
     /// neighbors, and its in-sync set would never learn of them.
     async fn wait_for_own_region(&self) {
         loop {
