@@ -41,6 +41,12 @@ impl UpgradeState {
         }
     }
 
+    /// Returns whether the upgraded nodes can return to the previous release.
+    #[must_use]
+    pub fn is_reversible(self) -> bool {
+        matches!(self, Self::InProgress | Self::ReadyToFinalize)
+    }
+
     /// Returns what the state means, and what to do next.
     #[must_use]
     pub fn description(self) -> &'static str {

@@ -27,7 +27,8 @@ impl UpgradeService for UpgradeServiceImpl {
         let result = self.membership.finalize_upgrade().await.map_err(|error| {
             let reason = match error {
                 FinalizeError::OlderRelease(_) | FinalizeError::Unreachable(_) => Reason::NodeChangeRefused,
-                FinalizeError::Interrupted(_) | FinalizeError::Disk(_) => Reason::NotYet,
+                FinalizeError::Interrupted(_) => Reason::NotYet,
+                FinalizeError::Disk(_) => Reason::StoreFailed,
             };
             Failure::new(reason, error.to_string())
         });

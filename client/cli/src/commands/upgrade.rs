@@ -57,7 +57,7 @@ async fn finalize(
     else {
         return Err(CliError::ChecksFailed("no node runs this release; upgrade all nodes first".to_owned()));
     };
-    if !is_confirmed && matches!(state, UpgradeState::InProgress | UpgradeState::ReadyToFinalize) {
+    if !is_confirmed && state.is_reversible() {
         let question = "Afterward, no node can return to the previous release. Finalize the upgrade?";
         require_confirmation(question, "add --yes to give up the rollback", output).await?;
     }
@@ -77,8 +77,7 @@ fn to_cli_error(error: sojourn_client::Error) -> CliError {
 fn print_status(views: &[NodeStatusView], output: &Output) {
     let state = upgrade_state(views);
     let rejected = find_rejected_releases(views);
-    let is_reversible =
-        rejected.is_none() && matches!(state, UpgradeState::InProgress | UpgradeState::ReadyToFinalize);
+    let is_reversible = rejected.is_none() && state.is_reversible();
     let format_cell = |format: Option<NonZeroU32>| format.map_or("unknown".to_owned(), |it| it.to_string());
     let mut table =
         Table::new(["NODE", "REGION", "VERSION", "SUPPORTS FORMAT", "WRITES FORMAT", "CAN ROLL BACK"]);

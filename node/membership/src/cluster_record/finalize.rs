@@ -26,7 +26,7 @@ pub enum FinalizeError {
     #[error("finalizing has begun, and finishes when these nodes run this release or are removed: {}", .0.join(", "))]
     Interrupted(Vec<String>),
     /// This node's disk failed.
-    #[error(transparent)]
+    #[error("{0}; run `sojourn upgrade status` to see whether finalizing has begun")]
     Disk(#[from] StoreError),
 }
 
