@@ -69,7 +69,8 @@ def test_global_logout_reaches_a_node_after_250_days(binaries: Path, tmp_path: P
     sessions = {user: f"sess:{secrets.token_hex(16)}" for user in ("ada", "bob")}
     with Cluster(binaries, tmp_path, eu=3) as cluster:
         region = Region(cluster)
-        cluster.start(FAST_AGING)
+        # Only the absent node may have the sessions, so it must accept them alone.
+        cluster.start('replication.minority = "serve"\n' + FAST_AGING)
         *others, absent = cluster.nodes
         write_all(absent, "deleted later")
         switch(cluster, off=others, on=[])
