@@ -9,15 +9,14 @@ from pathlib import Path
 from .extract import Extractor
 from .listing import Api
 
-HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 RUSTDOC_FLAGS = (
     "--cfg tokio_unstable -Z unstable-options --output-format json --document-hidden-items --cap-lints allow"
 )
 
 
 def cargo(*arguments: str) -> bytes:
-    environment = os.environ | {"RUSTDOC": str(HERE / "rustdoc-json"), "RUSTDOCFLAGS": RUSTDOC_FLAGS}
+    environment = os.environ | {"RUSTDOC": str(ROOT / ".ci/unstable-rustdoc"), "RUSTDOCFLAGS": RUSTDOC_FLAGS}
     return subprocess.check_output(["cargo", *arguments, "--locked"], cwd=ROOT, env=environment)
 
 
