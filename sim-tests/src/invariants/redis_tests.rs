@@ -512,6 +512,30 @@ fn neighbors_of_one_bad_node_must_serve_after_two_seconds() {
 }
 
 #[test]
+fn only_a_current_and_intolerable_fault_shows_which_end_of_a_cut_link_is_bad() {
+    let failed_request = |other_end, by_ms, is_still_slow: bool| {
+        let node = NodeId(1);
+        let faults = [Fault::SlowLink { node, by_ms }, Fault::OneWay { from: node, to: NodeId(other_end) }];
+        let mut history = string_key_history();
+        history.run = history
+            .run
+            .with_faults(&faults)
+            .modify_plan(|plan| plan.level = SimulationDetailLevel::FullStack);
+        history.run.start_fault(0).observe_fault(0).start_fault(1).observe_fault(1).advance_ms(300);
+        if !is_still_slow {
+            history.run.end_fault(0);
+        }
+        history.run.advance_ms(2_100);
+        history.execute(Delete, error_reply());
+        history
+    };
+    failed_request(0, 350, false).assert_passes();
+    failed_request(0, 50, true).assert_passes();
+    failed_request(0, 350, true).assert_violates("G7");
+    failed_request(2, 50, false).assert_violates("G7");
+}
+
+#[test]
 fn only_the_bad_node_becomes_unready() {
     let sampled = |node, state, ms| {
         let mut history = with_slow_links(&[1], ms);

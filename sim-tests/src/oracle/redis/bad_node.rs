@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use super::ClusterHealthHistory;
 use super::clocks::overlapping_shifts_ms;
-use super::impairments::{Impairment, blocks_traffic};
+use super::impairments::{Impairment, RegionHistory, blocks_traffic};
+use super::time_span::TimeSpan;
 use super::timeline::InjectedFault;
 use crate::internal::plan::{Fault, FaultClass, MinorityPolicy, NodeId};
 
@@ -67,27 +68,38 @@ impl ClusterHealthHistory {
         {
             return None;
         }
-        let mut link_ends = candidates.clone();
         for (impairment, span) in region.impairments_during(from_us, until_us) {
             if *impairment == Impairment::RegionWide || from_us < span.from_us + FAILOVER_US_MAX {
                 return None;
             }
             candidates.retain(|candidate| impairment.affects(*candidate));
-            let is_over = match *impairment {
-                Impairment::LostWrites(_) => true,
-                Impairment::CutLink(a, b) => !self.faults.iter().any(|injected| {
-                    injected.span.overlaps(from_us, until_us)
-                        && (blocks_traffic(&injected.fault, a, b) || blocks_traffic(&injected.fault, b, a))
-                }),
-                _ => false,
-            };
-            link_ends.retain(|end| is_over || impairment.affects(*end));
         }
-        // That a running node once lost data or another link does not show which end of a failed link is at fault.
-        if link_ends.len() == 2 && !candidates.is_empty() {
-            return Some(link_ends);
+        let is_explained = (1..member_count).contains(&candidates.len());
+        is_explained.then(|| self.ends_of_ambiguous_link(region, from_us, until_us).unwrap_or(candidates))
+    }
+
+    /// One end of a failed link must leave. Returns both, unless another fault shows which one is bad. A fault that
+    /// is over does not, nor does one that the region may tolerate, such as a slightly slower disk.
+    fn ends_of_ambiguous_link(
+        &self,
+        region: &RegionHistory,
+        from_us: u64,
+        until_us: u64,
+    ) -> Option<Vec<NodeId>> {
+        let is_established =
+            |span: &TimeSpan| span.overlaps(from_us, until_us) && span.from_us + FAILOVER_US_MAX <= from_us;
+        let mut evidence: Vec<_> = region.symptoms.iter().filter(|(_, span)| is_established(span)).collect();
+        if evidence.is_empty() {
+            let reconnecting = region.impairments_during(from_us, until_us);
+            evidence
+                .extend(reconnecting.filter(|(impairment, _)| matches!(impairment, Impairment::CutLink(..))));
         }
-        (1..member_count).contains(&candidates.len()).then_some(candidates)
+        let mut ends = region.members_throughout(from_us, until_us);
+        ends.retain(|end| {
+            evidence.iter().all(|(impairment, _)| impairment.affects(*end))
+                && !self.faults.iter().any(|it| is_established(&it.span) && self.is_intolerable(it, *end))
+        });
+        (!evidence.is_empty() && ends.len() == 2).then_some(ends)
     }
 
     /// Nodes compare their clocks across regions, so a wrong clock anywhere counts as a bad node.

@@ -51,6 +51,8 @@ pub(super) struct RegionHistory {
     pub(super) members: Vec<(NodeId, TimeSpan)>,
     /// Each period includes the recovery.
     pub(super) impairments: Vec<(Impairment, TimeSpan)>,
+    /// The impairments that certainly keep a node or a link from working, each without its recovery.
+    pub(super) symptoms: Vec<(Impairment, TimeSpan)>,
 }
 
 impl RegionHistory {
@@ -61,13 +63,14 @@ impl RegionHistory {
         faults: &[InjectedFault],
         clock_errors: &[ClockError],
     ) -> Self {
-        let region = Self { members: timeline.members(plan, index), impairments: Vec::new() };
+        let region =
+            Self { members: timeline.members(plan, index), impairments: Vec::new(), symptoms: Vec::new() };
         let mut builder = RegionHistoryBuilder { region, index, timeline, faults };
         for injected in faults {
             builder.add_fault(injected);
         }
         for error in clock_errors {
-            builder.add(Impairment::Degraded(error.node), error.span.extended_by(RECOVERY_US));
+            builder.add(Impairment::Degraded(error.node), error.span, RECOVERY_US);
         }
         for (at_us, event) in &timeline.events {
             builder.add_node_event(*at_us, event);
@@ -101,30 +104,38 @@ struct RegionHistoryBuilder<'a> {
 
 impl RegionHistoryBuilder<'_> {
     fn add_fault(&mut self, injected: &InjectedFault) {
-        let span = injected.span.extended_by(RECOVERY_US);
+        let span = injected.span;
         match injected.fault {
             Fault::Reset { a, b } if self.has_member(a) && self.has_member(b) => {
-                self.add(Impairment::ResetLink(a, b), span)
+                self.add(Impairment::ResetLink(a, b), span, RECOVERY_US)
             }
-            Fault::Loss { .. } => self.add(Impairment::RegionWide, span),
+            Fault::Loss { .. } => self.add(Impairment::RegionWide, span, RECOVERY_US),
             Fault::Overload { region } if usize::from(region) == self.index => {
-                self.add(Impairment::RegionWide, span)
+                self.add(Impairment::RegionWide, span, RECOVERY_US)
             }
             Fault::FailedSync { node } | Fault::DiskFull { node } | Fault::DiskError { node } => {
-                self.add(Impairment::Stopped(node), span);
+                self.add(Impairment::Stopped(node), span, RECOVERY_US);
                 // The node fails only when it next uses its disk.
                 if let Some(from_us) = injected.first_effect_us {
-                    self.add(Impairment::LostWrites(node), TimeSpan { from_us, ..span });
+                    self.add(Impairment::LostWrites(node), TimeSpan { from_us, ..span }, RECOVERY_US);
                 }
             }
-            Fault::SlowLink { node, .. } | Fault::SlowDisk { node, .. } | Fault::DrainNode { node } => {
-                self.add(Impairment::Degraded(node), span);
+            Fault::SlowLink { node, .. } | Fault::SlowDisk { node, .. } => {
+                self.add(Impairment::Degraded(node), span, RECOVERY_US);
+            }
+            Fault::DrainNode { node } => {
+                self.add(Impairment::Degraded(node), span, RECOVERY_US);
+                // A drain begins only when the Raft leader is reachable.
+                let from_us = self.timeline.span_until_state(node, span.from_us, NodeState::Unready).until_us;
+                if from_us < span.until_us && self.has_member(node) {
+                    self.region.symptoms.push((Impairment::Degraded(node), TimeSpan { from_us, ..span }));
+                }
             }
             Fault::RemoveNode { node }
             | Fault::RetireNode { node }
             | Fault::ReplaceNode { node }
             | Fault::RemovedNodeReturns { node }
-            | Fault::WipedNode { node } => self.add(Impairment::ChangingMembership(node), span),
+            | Fault::WipedNode { node } => self.add(Impairment::ChangingMembership(node), span, RECOVERY_US),
             ref fault => self.cut_links(injected.span, |from, to| blocks_traffic(fault, from, to)),
         }
     }
@@ -134,33 +145,35 @@ impl RegionHistoryBuilder<'_> {
             |node| TimeSpan { from_us: at_us, until_us: self.timeline.next_ready_us(node, at_us) };
         match *event {
             RunEvent::NodeStateChanged { node, state: NodeState::Paused } => {
-                self.add(Impairment::Stopped(node), until_ready(node).extended_by(RECOVERY_US));
+                self.add(Impairment::Stopped(node), until_ready(node), RECOVERY_US);
             }
             // A rolling restart continues as soon as a node is ready, so a graceful restart gets no time to recover.
             RunEvent::NodeStateChanged { node, state: NodeState::Down | NodeState::Exited } => {
-                self.add(Impairment::Stopped(node), until_ready(node));
+                self.add(Impairment::Stopped(node), until_ready(node), 0);
             }
             RunEvent::ShutdownRequested { node } => self.add(
                 Impairment::Stopped(node),
                 self.timeline.span_until_state(node, at_us + 1, NodeState::Up),
+                0,
             ),
             // A corrupt record is repaired only once something reads it.
             RunEvent::DiskDataLost { node, loss: DiskLoss::OneRecord } => {
                 self.add(
                     Impairment::LostWrites(node),
                     TimeSpan { from_us: at_us, until_us: END_OF_TIME.at_us },
+                    0,
                 );
             }
             RunEvent::DiskDataLost { node, .. } => {
-                self.add(Impairment::LostWrites(node), until_ready(node).extended_by(RECOVERY_US));
+                self.add(Impairment::LostWrites(node), until_ready(node), RECOVERY_US);
             }
             RunEvent::TimeSkipped { .. } => {
-                self.add(Impairment::RegionWide, TimeSpan { from_us: at_us, until_us: at_us + RECOVERY_US })
+                self.add(Impairment::RegionWide, TimeSpan { from_us: at_us, until_us: at_us }, RECOVERY_US)
             }
             RunEvent::NodeAdded { node, .. } => {
-                self.add(Impairment::ChangingMembership(node), until_ready(node).extended_by(RECOVERY_US));
+                self.add(Impairment::ChangingMembership(node), until_ready(node), RECOVERY_US);
                 if let Some(span) = self.isolation_from(at_us) {
-                    self.add(Impairment::ChangingMembership(node), span.extended_by(RECONNECT_DELAY_US_MAX));
+                    self.add(Impairment::ChangingMembership(node), span, RECONNECT_DELAY_US_MAX);
                     self.cut_links(span, |from, _| from == node);
                 }
             }
@@ -187,13 +200,14 @@ impl RegionHistoryBuilder<'_> {
         let members = self.region.members_throughout(span.from_us, span.from_us);
         for &a in &members {
             for &b in members.iter().filter(|b| a < **b && (is_blocked(a, **b) || is_blocked(**b, a))) {
-                self.add(Impairment::CutLink(a, b), span.extended_by(RECONNECT_DELAY_US_MAX));
+                self.add(Impairment::CutLink(a, b), span, RECONNECT_DELAY_US_MAX);
             }
         }
     }
 
     /// Adds an impairment if it affects this region, and prolongs it until its nodes are ready or removed.
-    fn add(&mut self, impairment: Impairment, span: TimeSpan) {
+    fn add(&mut self, impairment: Impairment, cause: TimeSpan, recovery_us: u64) {
+        let span = cause.extended_by(recovery_us);
         let affected = self.region.members.iter().filter(|(node, membership)| {
             impairment.affects(*node) && membership.overlaps(span.from_us, span.until_us)
         });
@@ -202,6 +216,9 @@ impl RegionHistoryBuilder<'_> {
         });
         if let Some(until_us) = recovered_us.max() {
             self.region.impairments.push((impairment, TimeSpan { until_us, ..span }));
+            if !matches!(impairment, Impairment::LostWrites(_) | Impairment::Degraded(_)) {
+                self.region.symptoms.push((impairment, cause));
+            }
         }
     }
 
