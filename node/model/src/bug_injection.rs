@@ -169,6 +169,8 @@ injected_bugs! {
         // Joining nodes.
         NewcomerLinksEarly "newcomer-links-early" "A new node opens links before it knows its region, so its in-sync set ignores them (I17).",
         NewcomerStaysUnknown "newcomer-stays-unknown" "A node that the Raft leader cannot reach keeps rejecting a new neighbor (G7).",
+        // Excluded nodes.
+        ProbeHidesEviction "probe-hides-eviction" "A node whose links are all blocked does not learn of its eviction from its probes (G7).",
     }
 }
 

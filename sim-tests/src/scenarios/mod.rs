@@ -159,6 +159,7 @@ pub const GENERATED_SCENARIOS: &[Scenario] = &[
     redis_membership::JOIN_THROUGH_SLOW_SEED,
     redis_membership::JOIN_WITHOUT_RAFT,
     redis_membership::DRAIN_ACROSS_CUT_LINK,
+    redis_bad_node::BLOCKED_FIRST_NODE,
 ];
 
 /// Iterates over all scenarios: first the generated ones, then the regression tests.

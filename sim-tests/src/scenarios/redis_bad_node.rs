@@ -4,7 +4,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::internal::plan::{Fault, NodeId, Plan, SimulationDetailLevel};
+use crate::internal::plan::{Fault, MinorityPolicy, NodeId, Plan, SimulationDetailLevel};
 
 pub(super) const SLOW_LINK: Scenario = Scenario {
     name: "redis-slow-link",
@@ -19,6 +19,18 @@ pub(super) const BLOCKED_PORT: Scenario = Scenario {
     description: "One node's inbound peer port is blocked. It must become unready, and the others must serve.",
     plan_source: PlanSource::Generated(|seed, level| {
         build_plan(seed, level, |_, node| vec![Fault::BlockedPort { node }])
+    }),
+};
+
+pub(super) const BLOCKED_FIRST_NODE: Scenario = Scenario {
+    name: "redis-blocked-first-node",
+    description: "A blocked port silences all links of a node. It must become unready, although a minority may serve.",
+    plan_source: PlanSource::Generated(|seed, level| {
+        build_plan(seed, level, |builder, _| {
+            builder.cluster_shape_mut().minority = MinorityPolicy::Serve;
+            // The others dial the node that bootstrapped the cluster.
+            vec![Fault::BlockedPort { node: NodeId(0) }]
+        })
     }),
 };
 

@@ -28,6 +28,8 @@ pub(super) const JOIN_WITHOUT_RAFT: Scenario = Scenario {
         let mut builder = new_builder(seed, level, [2, 2, 1]);
         let [leader, uninformed, failing] = [0, 3, 2].map(NodeId);
         cut_link(&mut builder, leader, uninformed);
+        // Otherwise, that neighbor's leases would reveal the new layout.
+        cut_link(&mut builder, failing, uninformed);
         builder.begin_step_at_ms(3_000).ending_at_ms(3_500).inject_fault(Fault::AddNode { region: 1 });
         builder
             .begin_step_at_ms(9_000)

@@ -41,7 +41,7 @@ scenario_tests! {
     outage_longer_than_log poison_fragment poison_leaves_a_hole raft_of_a_lost_disk reads_behind_a_repair
     reads_during_a_transfer reads_fail_and_writes_go_on reads_of_all_replicas receipt_of_a_held_entry
     record_of_a_removed_node redis_blocked_port redis_cut_link redis_failover redis_isolated_node redis_long_absence
-    redis_drain_across_cut_link redis_join_through_slow_seed redis_join_without_raft
+    redis_drain_across_cut_link redis_join_through_slow_seed redis_join_without_raft redis_blocked_first_node
     redis_long_freeze redis_new_region redis_skewed_clocks redis_slow_link redis_writer_lost region_cut region_lost
     removal_by_a_wrong_clock repair_outlives_writer restarts_behind_a_repair restarts_with_a_slow_clock
     retired_behind_a_cut returning_node rolling_restart status_of_a_failed_disk swizzle_clog

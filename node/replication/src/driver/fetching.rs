@@ -72,6 +72,16 @@ impl ReplicationContext {
         keys: &[Key],
         scope: FetchScope,
     ) -> Result<(u64, Vec<PeerRecord>), FetchError> {
+        let response = self.send_fetch_request(from, keys, scope).await?;
+        decode_fetch_response(from, keys, response, |key| self.partition_for_key(key))
+    }
+
+    pub(super) async fn send_fetch_request(
+        &self,
+        from: ReplicaId,
+        keys: &[Key],
+        scope: FetchScope,
+    ) -> Result<pb::FetchResponse, FetchError> {
         let node = self.find_member(from).ok_or(FetchError::Unknown(from))?;
         let request = pb::FetchRequest {
             caller: Some(self.caller_identity()),
@@ -81,8 +91,7 @@ impl ReplicationContext {
         let timeout_ms = self.config.fetch_timeout_ms;
         let mut client = self.replication_client(&node);
         let response = tokio::time::timeout(Duration::from_millis(timeout_ms), client.fetch(request));
-        let response = response.await.map_err(|_| FetchError::Slow(timeout_ms))??.into_inner();
-        decode_fetch_response(from, keys, response, |key| self.partition_for_key(key))
+        Ok(response.await.map_err(|_| FetchError::Slow(timeout_ms))??.into_inner())
     }
 }
 

@@ -15,8 +15,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::dial::expected_certificate_identity;
 use super::{Replication, ReplicationContext};
-use crate::core::Event;
+use crate::core::{CoreInput, Event};
 use crate::fetch::{FetchError, FetchScope};
+use crate::in_sync::Input;
 use crate::reachability::UNRESPONSIVE_PEER_WAIT_MAX;
 
 /// Before forwarding a request to a peer in the same region, this node probes the peer if it has been silent
@@ -100,9 +101,9 @@ impl ReplicationContext {
         {
             let state = self.state.lock();
             let in_sync = state.core.in_sync();
-            let interval =
-                if in_sync.is_busy() { NEIGHBOR_PROBE_INTERVAL } else { IDLE_NEIGHBOR_PROBE_INTERVAL };
             for (id, link) in in_sync.neighbors().filter_map(|id| Some((id, state.links.get(&id)?))) {
+                let is_urgent = in_sync.is_busy() || in_sync.suspects_member(id);
+                let interval = if is_urgent { NEIGHBOR_PROBE_INTERVAL } else { IDLE_NEIGHBOR_PROBE_INTERVAL };
                 if let Some(probe) = &link.active_probe {
                     let waited = now.saturating_sub(probe.awaiting_response_since);
                     delays.insert(id, if probe.has_failed_attempt { Duration::MAX } else { waited });
@@ -171,11 +172,19 @@ impl ReplicationContext {
         link.active_probe.clone()
     }
 
+    async fn probe_once(self: &Arc<Self>, peer: ReplicaId) -> Result<(), FetchError> {
+        let response = self.send_fetch_request(peer, &[], FetchScope::State).await?;
+        if response.caller_is_excluded && !sojourn_model::injected_bug!(ProbeHidesEviction) {
+            self.handle_input(CoreInput::InSync(Input::MajorityElsewhere));
+        }
+        Ok(())
+    }
+
     /// Checks the health of `peer` by sending it fetch requests without keys, with exponential backoff, until
     /// one succeeds.
     async fn probe_peer_until_it_responds(self: Arc<Self>, peer: ReplicaId, link_id: u64) {
         let mut retry_delay = INITIAL_PROBE_RETRY_DELAY;
-        while let Err(error) = self.fetch_from_replica(peer, &[], FetchScope::State).await {
+        while let Err(error) = self.probe_once(peer).await {
             sojourn_base::debug!(%peer, %error, "a connected peer is not responding to requests");
             // Compare the link IDs, because a newer link to the peer has its own probe.
             if let Some(open) = self.state.lock().links.get_mut(&peer).filter(|open| open.id == link_id) {

@@ -149,8 +149,8 @@ impl ReplicationService for ReplicationRpcHandler {
         let pb::FetchRequest { caller, keys, heads } = request.into_inner();
         let peer = self.authorize_caller(caller.as_ref(), &identity)?;
         self.context.record_dial_from(peer.replica);
-        // A probe requests no keys.
-        if !keys.is_empty() {
+        let is_probe = keys.is_empty();
+        if !is_probe {
             self.context.check_not_rebuilding()?;
         }
         if keys.len() > fetch::KEYS_PER_FETCH_MAX {
@@ -171,7 +171,10 @@ impl ReplicationService for ReplicationRpcHandler {
         let answer =
             fetch::serve_fetch_request(&*shared.local_replica, &shared.membership, keys, scope, bytes_max)
                 .await;
-        let answer = answer.map_err(|error| Status::unavailable(error.to_string()))?;
+        let mut answer = answer.map_err(|error| Status::unavailable(error.to_string()))?;
+        // If its peer port is blocked, a node may have no working link on which to learn this.
+        answer.caller_is_excluded = is_probe
+            && shared.state.lock().core.in_sync().nodes_excluded_by_majority().contains(&peer.replica);
         shared.sent_byte_counters.record_sent_repair_message(&answer);
         Ok(Response::new(answer))
     }

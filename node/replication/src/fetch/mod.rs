@@ -100,7 +100,7 @@ pub fn decode_fetch_response(
     response: pb::FetchResponse,
     partition_of: impl Fn(Key) -> Partition,
 ) -> Result<(u64, Vec<PeerRecord>), FetchError> {
-    let pb::FetchResponse { records, layout_version } = response;
+    let pb::FetchResponse { records, layout_version, .. } = response;
     if records.len() != keys.len() {
         return Err(FetchError::Malformed);
     }
@@ -162,5 +162,5 @@ pub async fn serve_fetch_request(
         records.push(pb::FetchedRecord { state, vector: encode(&vector), seen, held_in_part });
     }
     let layout_version = membership.borrow().layout.newest_version();
-    Ok(pb::FetchResponse { records, layout_version })
+    Ok(pb::FetchResponse { records, layout_version, caller_is_excluded: false })
 }

@@ -90,6 +90,11 @@ impl Suspicion {
 }
 
 impl InSyncMachine {
+    /// Returns whether `id` is a member, and currently shows a symptom.
+    pub(crate) fn suspects_member(&self, id: ReplicaId) -> bool {
+        self.is_member(id) && self.neighbors.get(&id).is_some_and(|it| it.suspicion.has_symptom())
+    }
+
     pub(super) fn advance_clock(&mut self, now: Duration) {
         // Callers on different threads may read the clock in one order, and get here in the other.
         let now = now.max(self.now);

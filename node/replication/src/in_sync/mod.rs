@@ -91,7 +91,7 @@ pub(crate) enum Input {
     MinorityAllowed(bool),
     /// A Redis client is using this node.
     LeasesNeeded,
-    /// Another region reports that a majority is serving without this node.
+    /// Another region, or the response to a probe, reports that a majority is serving without this node.
     MajorityElsewhere,
     /// An operator states that the unreachable nodes are down.
     ServeAlone,
@@ -272,7 +272,7 @@ impl InSyncMachine {
         self.neighbors.keys().copied()
     }
 
-    fn has_majority(&self) -> bool {
+    pub(crate) fn has_majority(&self) -> bool {
         self.roster.is_majority(&self.set.members)
     }
 

@@ -181,8 +181,21 @@ impl ReplicationCore {
         if let Some(returning) = &mut self.readiness.initial_catch_up {
             returning.peers_that_sent_version_vectors.insert(from);
         }
+        let mut peer_version_vectors = peer_vectors.clone();
+        // The neighbor was absent, not this node. Its return must not turn lag behind other regions into an outage.
+        if !must_be_reached_before_serving
+            && self.topology.is_peer_in_same_region(from)
+            && self.in_sync().has_majority()
+            && self.in_sync().has_evicted(from)
+        {
+            for vector in peer_version_vectors.values_mut() {
+                vector.dots.retain(|origin, _| {
+                    self.topology.region_of(origin.replica) == Some(self.topology.region())
+                });
+            }
+        }
         let target = CatchUpTarget {
-            peer_version_vectors: peer_vectors.clone(),
+            peer_version_vectors,
             noticed_missing_at: context.now,
             oldest_missing_write_time,
             must_be_reached_before_serving,

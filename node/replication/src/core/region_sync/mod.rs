@@ -238,10 +238,13 @@ impl ReplicationCore {
                 let is_writer_healthy = writer.link.is_some()
                     && writer.last_known_origin == Some(origin)
                     && self.in_sync().is_member(origin.replica);
-                let is_orphaned = self.topology.is_peer_in_same_region(origin.replica) && !is_writer_healthy;
+                let is_urgent = match self.in_sync().is_member(to) {
+                    true => self.topology.is_peer_in_same_region(origin.replica) && !is_writer_healthy,
+                    // An excluded node catches up at the normal pace, unless it may have to replace the writer.
+                    false => self.in_sync().suspects_member(origin.replica),
+                };
                 let received = peer_vector.get(&origin);
-                // An excluded node catches up at the normal pace, because nobody is waiting for it.
-                if is_orphaned && received < until && self.in_sync().is_member(to) {
+                if is_urgent && received < until {
                     self.schedule_catch_up(to, (*partition, origin), received, until, context.now);
                 }
             }

@@ -13,7 +13,10 @@ fn single_region_cluster(seed: u64) -> TestCluster {
 }
 
 fn cluster_with_leases(seed: u64, regions: &[u16]) -> TestCluster {
-    let mut net = TestCluster::new(seed, regions, &ReplicationConfig::default());
+    start_leases(TestCluster::new(seed, regions, &ReplicationConfig::default()))
+}
+
+fn start_leases(mut net: TestCluster) -> TestCluster {
     net.connect_all();
     for node in NODES {
         net.handle_event(node, Event::ServingStatusChanged(true));
@@ -155,4 +158,41 @@ fn write_waits_for_a_replica_until_its_eviction() {
         let status = net.nodes[&1].core.write_ack_status(PARTITION, 1, written_at, net.now);
         assert_eq!((net.now < status.replication_wait_deadline, status.is_replicated), (is_waiting, true));
     }
+}
+
+#[test]
+fn returning_neighbor_that_is_ahead_on_remote_writes_stops_no_member() {
+    let mut net = cluster_with_leases(1, &[3, 1]);
+    net.restart(3);
+    for node in [1, 2] {
+        net.disconnect(node, 4);
+    }
+    net.write(4, 0, 10);
+    net.connect(3, 4);
+    net.handle_event(3, Event::ServingStatusChanged(true));
+    run_with_leases_for(&mut net, Duration::from_millis(1_500));
+    assert!(net.have_all_writes(&[3]) && !net.have_all_writes(&[1]));
+    net.drops_entries = true;
+    net.connect(1, 3);
+    net.connect(2, 3);
+    for _ in 0..30 {
+        run_with_leases_for(&mut net, Duration::from_millis(100));
+        assert!([1, 2].iter().all(|node| net.now < net.nodes[node].core.may_serve_local_data_until()));
+    }
+    assert_eq!(eligible_readers(&net), NODES);
+}
+
+#[test]
+fn excluded_node_replaces_a_paused_member_without_waiting_for_gossip() {
+    let config = ReplicationConfig { gossip_stall_ms: 60_000, ..ReplicationConfig::default() };
+    let mut net = start_leases(TestCluster::new(1, &[3], &config));
+    net.disconnect(1, 2);
+    run_with_leases_for(&mut net, Duration::from_secs(2));
+    assert_eq!(eligible_readers(&net), [1, 3]);
+    net.write(1, 0, 10);
+    run_with_leases_for(&mut net, Duration::from_millis(100));
+    assert!(net.have_all_writes(&[3]) && !net.have_all_writes(&[2]));
+    net.paused_nodes = vec![1];
+    run_with_leases_for(&mut net, Duration::from_millis(1_500));
+    assert_eq!(eligible_readers(&net), [2, 3]);
 }
