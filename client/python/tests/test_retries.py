@@ -63,6 +63,14 @@ def test_a_non_idempotent_write_is_not_resent_through_a_load_balancer(connect, e
     assert len(proxy.requests) == 1
 
 
+def test_a_login_with_a_lost_response_creates_one_session(connect, eu, proxy):
+    user = uuid.uuid4().hex
+    proxy.faults = ["drop"]
+    with pytest.raises(sojourn.OutcomeUnknownError):
+        connect(proxy.url).create(login=user)
+    assert len(list(eu.list_sessions(user))) == 1
+
+
 def test_a_rejected_write_is_retried(connect, eu, proxy):
     proxy.faults = [node_error(429, "resource_exhausted", "OVERLOADED"), node_error(503, "unavailable", "NOT_READY")]
     assert connect(proxy.url).update(eu.create().id, increment={"n": 1}).counters == {"n": 1}

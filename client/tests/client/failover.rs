@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use sojourn_client::{Changes, Client, Environment, Error, SessionId};
+use sojourn_client::{Auth, Changes, Client, Environment, Error, SessionId};
 use sojourn_proto::session::v1::pipeline_call::Call;
 
 use crate::support::{Behavior, Cluster, NodeSpec};
@@ -134,6 +134,32 @@ async fn retries_write_with_lost_response_on_same_node_with_same_idempotency_key
         keys[0],
         "each write must have its own idempotency key"
     );
+}
+
+fn creations(cluster: &Cluster) -> usize {
+    let requests = NODES.iter().flat_map(|(_, name)| cluster.received_requests(name));
+    requests.filter(|call| matches!(call, Call::Create(_))).count()
+}
+
+#[tokio::test]
+async fn login_avoids_an_unresponsive_node_without_creating_a_session_there() {
+    let (cluster, client, _) = start().await;
+    cluster.set_behavior("eu-1", Behavior::Unresponsive);
+    let before = creations(&cluster);
+    for _ in 0..4 {
+        client.create("shop").changes(Changes::new().auth(Auth::new("ada"))).await.unwrap();
+    }
+    assert_eq!(creations(&cluster), before + 4);
+}
+
+#[tokio::test]
+async fn login_with_lost_response_is_not_repeated() {
+    let cluster = Cluster::start(&NODES[..1]);
+    let client = cluster.connect(cluster.config("us-1")).await.unwrap();
+    cluster.set_behavior("us-1", Behavior::BreakStreamOnce);
+    let login = client.create("shop").changes(Changes::new().auth(Auth::new("ada"))).await;
+    assert!(matches!(login, Err(Error::Unavailable(_))), "{login:?}");
+    assert_eq!(cluster.received_requests("us-1").len(), 1);
 }
 
 #[tokio::test]

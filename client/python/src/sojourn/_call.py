@@ -54,6 +54,8 @@ class Effect(enum.Enum):
     READ = enum.auto()
     IDEMPOTENT_WRITE = enum.auto()
     NON_IDEMPOTENT_WRITE = enum.auto()
+    UNREPEATABLE_WRITE = enum.auto()
+    """Not even the same node would recognize a second attempt."""
 
 
 @dataclass

@@ -62,7 +62,7 @@ class RetryingRequest:
         self._body = encode.request_body(call.message)
         timeout = call.options.get("timeout")
         self._deadline = time.monotonic() + (settings.timeout if timeout is None else encode.seconds(timeout))
-        self._is_idempotent = call.effect is not Effect.NON_IDEMPOTENT_WRITE
+        self._is_idempotent = call.effect in (Effect.READ, Effect.IDEMPOTENT_WRITE)
         # Abandoning such an attempt early gains nothing: it cannot be repeated, or is expected to be slow.
         self._uses_whole_timeout = not self._is_idempotent or call.waits_for_regions
         self._may_be_applied = False
@@ -110,17 +110,16 @@ class RetryingRequest:
 
     def _try_node(self, node: Endpoint, timeout: float) -> Steps[Outcome]:
         has_alternative = len(self._nodes) > 1 or self._settings.load_balanced or self._may_retry_behind(node)
-        if (
-            self._uses_whole_timeout
-            and has_alternative
-            and (failure := (yield from self._check_liveness(node, timeout)))
-        ):
+        is_unrepeatable = self._call.effect is Effect.UNREPEATABLE_WRITE
+        # The check also replaces a keep-alive connection that the node has closed.
+        needs_check = is_unrepeatable or (self._uses_whole_timeout and has_alternative)
+        if needs_check and (failure := (yield from self._check_liveness(node, timeout))):
             return failure
         started = time.monotonic()
         outcome = yield from _send(self._attempt(node, timeout, needs_new_connection=False))
         is_lost = _is_connection_lost(outcome)
         is_in_time = time.monotonic() < min(started + _RESEND_WINDOW_SECONDS, self._deadline)
-        if not (is_lost and is_in_time) or (self._settings.load_balanced and not self._is_idempotent):
+        if not (is_lost and is_in_time) or is_unrepeatable or (self._settings.load_balanced and not self._is_idempotent):
             return outcome
         # The node may just have closed a keep-alive connection. If it accepts a new one immediately, it has not
         # restarted, and still knows the idempotency key. A later retry would lack that assurance.

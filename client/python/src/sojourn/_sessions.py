@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from . import _decode as decode
 from . import _encode as encode
-from ._call import Call, CallOptions, ReadOptions, Scope, WriteOptions, checked
+from ._call import Call, CallOptions, Effect, ReadOptions, Scope, WriteOptions, checked
 from ._encode import Members, Message
 from .errors import SojournError
 from .models import Duration, Login, Receipt, Revocation, Session, Touched, Wait
@@ -58,7 +58,11 @@ def create(
     }
     # With a generated ID, a repeated request only leaves an unused session. A repeated adoption changes nothing.
     is_idempotent = not adopted_id or switched_at is not None
-    return scope.write(f"{SERVICE}/Create", fields, _session_with_new_id, options, is_idempotent=is_idempotent)
+    call = scope.write(f"{SERVICE}/Create", fields, _session_with_new_id, options, is_idempotent=is_idempotent)
+    if login and not adopted_id:
+        # That session would count toward the user's session limit, and could evict one that is in use.
+        call.effect = Effect.UNREPEATABLE_WRITE
+    return call
 
 
 def get(scope: Scope, session_id: str, *, touch: bool = False, **options: Unpack[ReadOptions]) -> Call[Session]:

@@ -77,7 +77,7 @@ impl ClientInner {
     /// Completes when `node` fails a liveness probe.
     ///
     /// A slow request does not prove that the node is down, because the node may be looking the session up in
-    /// other regions. The probe is an empty batch read, which a live node answers immediately.
+    /// other regions.
     async fn wait_until_unresponsive(
         &self,
         node: &NodeConnectionPool,
@@ -87,20 +87,20 @@ impl ClientInner {
         let interval = capped(interval, settings.deadline);
         loop {
             tokio::time::sleep(interval).await;
-            let responses_before = node.response_count();
-            let Some(pipeline) = node.next_pipeline() else { return };
-            let empty_batch =
-                BatchGetRequest { namespace: "default".to_owned(), ..BatchGetRequest::default() };
-            let timeout_ms = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
-            let probe = pipeline.send_request(
-                Call::BatchGet(empty_batch),
-                None,
-                timeout_ms,
-                runtime::now() + interval,
-            );
-            if probe.await.is_err() && node.response_count() == responses_before {
+            if !responds_within(node, "default", interval).await {
                 return;
             }
         }
     }
+}
+
+/// Probes `node` with an empty batch read, which a live node answers immediately.
+pub(super) async fn responds_within(node: &NodeConnectionPool, namespace: &str, timeout: Duration) -> bool {
+    let responses_before = node.response_count();
+    let Some(pipeline) = node.next_pipeline() else { return false };
+    let empty_batch = BatchGetRequest { namespace: namespace.to_owned(), ..BatchGetRequest::default() };
+    let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
+    let probe =
+        pipeline.send_request(Call::BatchGet(empty_batch), None, timeout_ms, runtime::now() + timeout);
+    probe.await.is_ok() || node.response_count() != responses_before
 }

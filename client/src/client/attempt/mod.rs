@@ -2,6 +2,7 @@
 //! the outcome.
 
 mod hedge;
+mod login;
 mod region_fallback;
 
 use std::sync::Arc;
@@ -94,7 +95,11 @@ impl RetryableRequest for RoutedRequest<'_> {
                 (node_pool, None)
             }
         };
-        let outcome = if self.should_hedge() {
+        let outcome = if let Call::Create(create) = &self.request
+            && login::is_unrepeatable(create)
+        {
+            self.attempt_login(&node_pool, &create.namespace).await
+        } else if self.should_hedge() {
             let next_node = || self.choose_next_node().map(|(_, node_pool)| node_pool);
             self.client.attempt_with_hedging(&node_pool, next_node, &self.request, self.settings).await
         } else if self.should_watch_node() {
@@ -266,29 +271,19 @@ fn has_no_content_changes(changes: &Changes) -> bool {
 }
 
 /// Returns true if a request is safe to send to two nodes concurrently (hedging).
-///
-/// A login is not safe, because it could create two sessions. If a policy limits the number of sessions per
-/// user, the second session could cause the first to be revoked.
 fn is_safe_to_hedge(call: &Call) -> bool {
-    match call {
-        Call::Create(create) => {
-            let logs_in = create.changes.as_ref().is_some_and(|changes| changes.set_auth.is_some());
-            !logs_in && is_safe_to_retry_at_another_node(call)
-        }
-        Call::Rotate(_) => false,
-        call => is_safe_to_retry_at_another_node(call),
-    }
+    !matches!(call, Call::Rotate(_)) && is_safe_to_retry_at_another_node(call)
 }
 
 /// Returns true if a request can be retried at another node, even though the first node may already have
 /// applied it.
 ///
-/// The request must be harmless to apply twice, because other nodes may not know its idempotency key. A
-/// `Create` with a node-generated ID qualifies: repeating it only leaves an extra, unused session.
+/// The request must be harmless to apply twice, because other nodes may not know its idempotency key. An
+/// anonymous `Create` with a node-generated ID qualifies: repeating it only leaves an extra, unused session.
 fn is_safe_to_retry_at_another_node(call: &Call) -> bool {
     match call {
         Call::Get(_) | Call::BatchGet(_) | Call::Touch(_) | Call::Revoke(_) | Call::Receipt(_) => true,
-        Call::Create(create) => create.adopted_session_id.is_empty(),
+        Call::Create(create) => create.adopted_session_id.is_empty() && !login::is_unrepeatable(create),
         Call::Rotate(rotate) => may_rotation_fail_over(rotate),
         Call::Update(_) => false,
     }
