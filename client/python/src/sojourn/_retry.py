@@ -119,7 +119,8 @@ class RetryingRequest:
         outcome = yield from _send(self._attempt(node, timeout, needs_new_connection=False))
         is_lost = _is_connection_lost(outcome)
         is_in_time = time.monotonic() < min(started + _RESEND_WINDOW_SECONDS, self._deadline)
-        if not (is_lost and is_in_time) or is_unrepeatable or (self._settings.load_balanced and not self._is_idempotent):
+        may_resend = self._is_idempotent or not (is_unrepeatable or self._settings.load_balanced)
+        if not (is_lost and is_in_time and may_resend):
             return outcome
         # The node may just have closed a keep-alive connection. If it accepts a new one immediately, it has not
         # restarted, and still knows the idempotency key. A later retry would lack that assurance.
