@@ -3,6 +3,8 @@
 import ctypes
 import os
 import signal
+import sys
+import traceback
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timezone
 from unittest import mock
@@ -12,21 +14,39 @@ from support import DEADLINE_S, EU, PATIENT
 
 import sojourn
 
+pytestmark = pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+FORK_WITHOUT_HOOKS = ctypes.PyDLL(None).fork
 
-def in_child(action):
-    """Forks as uWSGI does, without Python's hooks, and returns the `repr` of the action's result."""
+
+def in_child(action, fork=FORK_WITHOUT_HOOKS):
+    """Forks as uWSGI does, and returns the `repr` of the action's result. Call it only under `in_master`."""
     reader, writer = os.pipe()
-    child = ctypes.PyDLL(None).fork()
+    child = fork()
     if child == 0:
         try:
             signal.alarm(DEADLINE_S)
             os.write(writer, repr(action()).encode())
+        except (Exception, pytest.fail.Exception):  # noqa: BLE001
+            traceback.print_exc()
         finally:
             os._exit(0)
     os.close(writer)
     os.waitpid(child, 0)
     with open(reader) as result:
         return result.read() or pytest.fail("the child failed or hung")
+
+
+def in_master(action):
+    """Runs the action in a process without the proxy's threads.
+
+    If a thread has asked for the interpreter lock at a fork without hooks, the child waits forever to hand it over.
+    """
+
+    def run():
+        sys.setswitchinterval(DEADLINE_S)
+        action()
+
+    in_child(run, fork=os.fork)
 
 
 @pytest.fixture
@@ -40,11 +60,14 @@ def local_ports(proxy):
 
 
 def test_a_child_shares_no_connection_key_or_request_id(connect, proxy):
-    client = connect(proxy.url)
-    client.create()
-    for _ in range(2):
-        in_child(client.create)
-    client.create()
+    def create_sessions():
+        client = connect(proxy.url)
+        client.create()
+        for _ in range(2):
+            in_child(client.create)
+        client.create()
+
+    in_master(create_sessions)
     before, *children, after = local_ports(proxy)
     assert len({before, *children}) == 3
     assert after == before
@@ -53,17 +76,20 @@ def test_a_child_shares_no_connection_key_or_request_id(connect, proxy):
 
 
 def test_a_child_inherits_no_held_lock(client):
-    session = client.create()
-    tokens = client._scope.tokens
-    remembered = tokens._tokens
+    def check():
+        session = client.create()
+        tokens = client._scope.tokens
+        remembered = tokens._tokens
 
-    def fork_while_locked(*key):
-        tokens._tokens = remembered
-        in_child(lambda: client.get(session.id))
-        return remembered.get(*key)
+        def fork_while_locked(*key):
+            tokens._tokens = remembered
+            in_child(lambda: client.get(session.id))
+            return remembered.get(*key)
 
-    tokens._tokens = mock.Mock(get=fork_while_locked)
-    client.get(session.id)
+        tokens._tokens = mock.Mock(get=fork_while_locked)
+        client.get(session.id)
+
+    in_master(check)
 
 
 def test_children_back_off_for_different_times(proxy):
@@ -75,16 +101,23 @@ def test_children_back_off_for_different_times(proxy):
         return sleep.call_args
 
     proxy.faults = [(503, b""), None] * 2
-    assert in_child(backoff) != in_child(backoff)
+
+    def check():
+        assert in_child(backoff) != in_child(backoff)
+
+    in_master(check)
 
 
 def test_a_child_has_its_own_threads_for_the_previous_engine():
     from sojourn.django._previous import PreviousEngine
 
-    engine = PreviousEngine(object, datetime.now(timezone.utc), DEADLINE_S)
-    with mock.patch("sojourn.django._previous.close_old_connections"):
-        assert engine._run(os.getpid) == os.getpid()
-        assert in_child(lambda: engine._run(os.getppid)) == str(os.getpid())
+    def check():
+        engine = PreviousEngine(object, datetime.now(timezone.utc), DEADLINE_S)
+        with mock.patch("sojourn.django._previous.close_old_connections"):
+            assert engine._run(os.getpid) == os.getpid()
+            assert in_child(lambda: engine._run(os.getppid)) == str(os.getpid())
+
+    in_master(check)
 
 
 def swapped(proxy, *requests):
