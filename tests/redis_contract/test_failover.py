@@ -128,3 +128,19 @@ def test_thawed_owner_acknowledges_no_lost_update(cluster: Cluster) -> None:
             cluster.settle()
     assert compared > 0, "no key had both increments acknowledged"
     print(f"{compared:,} keys")
+
+
+@pytest.mark.parametrize("cluster", ["three_nodes"], indirect=True)
+def test_thawed_owner_overwrites_no_later_write(cluster: Cluster) -> None:
+    """The long pipeline makes it likely that the key's owner freezes between a lease check and a write."""
+    (key,) = counter_keys(1)
+    increments = [("INCR", key)] * 1_000
+    for turn, frozen in enumerate(cluster.nodes, start=1):
+        acknowledged = turn * 1_000_000
+        with frozen.connect() as client, cluster.nodes[turn % len(cluster.nodes)].connect() as rival:
+            client.send(increments)
+            client.read()
+            with frozen.frozen():
+                acknowledge(rival, [("SET", key, acknowledged)])
+            cluster.settle()
+            assert int(rival("GET", key)) >= acknowledged

@@ -77,6 +77,12 @@ impl PartitionOwnershipView {
             && self.owner(partition) == PartitionOwner::ThisNode
     }
 
+    /// Unstable. Returns the monotonic time from which this node may no longer write the partitions that it owns.
+    #[doc(hidden)]
+    pub fn write_lease_expires_at(&self) -> Duration {
+        self.read_and_write_leases.may_commit_writes_until
+    }
+
     /// Returns a number that increases whenever this node resumes ownership after an interruption.
     pub fn ownership_term(&self) -> u64 {
         self.read_and_write_leases.ownership_term

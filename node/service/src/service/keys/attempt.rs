@@ -76,9 +76,6 @@ pub struct RedisFastPathContext<'k> {
     pub(super) policy: RedisKeyPolicy,
     pub(super) context: KeyRequestContext<'k>,
     pub(super) started_at: Duration,
-    /// The monotonic time at which the batch's most recent write finished, or at which the batch started if
-    /// it has not written yet.
-    last_write_at: Duration,
     /// The permit that counts this batch of Redis commands as one in-flight request. It is acquired at the
     /// first write, so that a graceful shutdown waits for the batch.
     in_flight_slot: Option<SemaphorePermit<'k>>,
@@ -91,8 +88,9 @@ impl RedisKeyService {
     /// Starts a batch of single-key Redis requests that run synchronously, without waiting for disk or
     /// network I/O. Returns `None` if this node is not ready, or if the namespace's policy is not in memory.
     pub fn begin_batch<'k>(&'k self, namespace: &'k str) -> Option<RedisFastPathContext<'k>> {
-        let started_at = self.monotonic_now();
+        // In this order, a lease that covers `started_at` also covers `now_ms`, even if the process pauses in between.
         let now_ms = self.coordinator.wall_clock_ms_if_node_ready().ok()?;
+        let started_at = self.monotonic_now();
         let policy = self.coordinator.cached_policy_for_redis_keys(namespace)?;
         let partition_ownership = self.replication.partition_owners_and_leases(started_at);
         let context = KeyRequestContext {
@@ -107,7 +105,6 @@ impl RedisKeyService {
             policy,
             context,
             started_at,
-            last_write_at: started_at,
             in_flight_slot: None,
             read_count: 0,
             lazy_refresh_count: 0,
@@ -192,7 +189,7 @@ impl RedisFastPathContext<'_> {
         let service = self.service;
         if !self
             .partition_ownership
-            .may_write_locally(service.coordinator.engine.partition_for_key(&key), self.last_write_at)
+            .may_write_locally(service.coordinator.engine.partition_for_key(&key), self.started_at)
         {
             return Err(AttemptError::MustWait(RedisSlowPathReason::NoPartitionLease));
         }
@@ -255,8 +252,13 @@ impl RedisFastPathContext<'_> {
                 }
                 Requester::Peer { .. } => None,
             };
-            let applied =
-                service.apply_write(key, &Command::WriteRedisKey(write), &self.policy, unacknowledged);
+            let applied = service.apply_write(
+                key,
+                &Command::WriteRedisKey(write),
+                &self.policy,
+                &self.partition_ownership,
+                unacknowledged,
+            );
             let failure = match applied {
                 Ok(KeyWriteOutcome::Written) => None,
                 Ok(KeyWriteOutcome::WouldBlock) => {
@@ -276,12 +278,10 @@ impl RedisFastPathContext<'_> {
         };
         // The read and the write both run under the lock table's mutex, so no other Redis write can come
         // between them.
-        let method = service
+        service
             .key_locks
             .run_if_unlocked(key, write)
-            .ok_or(AttemptError::MustWait(RedisSlowPathReason::KeyLocked))??;
-        self.last_write_at = service.monotonic_now();
-        Ok(method)
+            .ok_or(AttemptError::MustWait(RedisSlowPathReason::KeyLocked))?
     }
 
     pub(super) fn acquire_in_flight_slot(

@@ -420,14 +420,14 @@ impl RedisKeyService {
                     Err(owner_changed_mid_write_error())
                 };
             };
-            let mut now = self.monotonic_now();
+            let now = self.monotonic_now();
             // Apply as many commands as possible without awaiting. The outer loop waits for a record, log
             // space or a lease when needed.
             while let Some((key, command)) = commands
                 .get(applied_count)
                 .filter(|(key, _)| region.may_write_locally(engine.partition_for_key(key), now))
             {
-                match self.apply_write(*key, command, policy, unacknowledged)? {
+                match self.apply_write(*key, command, policy, &region, unacknowledged)? {
                     KeyWriteOutcome::Written => {}
                     KeyWriteOutcome::WouldBlock => {
                         would_block = true;
@@ -445,7 +445,6 @@ impl RedisKeyService {
                         .record_discarded_write(WriteDiscardReason::DeletedDuringCommit),
                 }
                 applied_count += 1;
-                now = self.monotonic_now();
             }
         }
         Ok(None)

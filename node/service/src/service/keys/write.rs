@@ -80,7 +80,7 @@ impl UnacknowledgedWrites {
 
 pub(super) enum KeyWriteOutcome {
     Written,
-    /// The record is not in memory, or the log is full. Nothing was changed.
+    /// The record is not in memory, the log is full, or the lease has expired. Nothing was changed.
     WouldBlock,
     /// Since the key was read, another region has deleted it or created it again. Nothing was changed.
     KeyDeletedOrRecreated,
@@ -140,12 +140,13 @@ impl RedisKeyService {
     }
 
     /// Applies a write without waiting, and adds it to `unacknowledged`. This node must own the key's
-    /// partition, and the caller must prevent concurrent writes to the key.
+    /// partition in `region`, and the caller must prevent concurrent writes to the key.
     pub(super) fn apply_write(
         &self,
         key: Key,
         command: &Command,
         policy: &RedisKeyPolicy,
+        region: &PartitionOwnershipView,
         unacknowledged: &mut UnacknowledgedWrites,
     ) -> Result<KeyWriteOutcome, Failure> {
         let engine = &self.coordinator.engine;
@@ -162,7 +163,9 @@ impl RedisKeyService {
             ..ExecuteOptions::default()
         };
         let rewrite = self.rewrite_if_flushed(key, command, policy);
-        let logged = match engine.try_write_redis_key(key, rewrite.as_ref().unwrap_or(command), &options) {
+        let command = rewrite.as_ref().unwrap_or(command);
+        let lease_expires_at = region.write_lease_expires_at();
+        let logged = match engine.try_write_redis_key_under_lease(key, command, &options, lease_expires_at) {
             Ok(Some(logged)) => logged,
             Ok(None) => return Ok(KeyWriteOutcome::WouldBlock),
             Err(EngineError::Refused(SessionCommandError::Revoked)) => {

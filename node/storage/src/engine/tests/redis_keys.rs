@@ -367,3 +367,23 @@ async fn late_delete_loses_to_later_writes_without_a_later_timestamp() {
         }
     }
 }
+
+#[tokio::test]
+async fn write_changes_nothing_once_its_lease_has_expired() {
+    let eu = Region::new(1);
+    let command = Command::WriteRedisKey(RedisKeyWrite {
+        action: creation(DAY_MS),
+        observed_generation: RedisKeyGeneration::NONE,
+        now_ms: START_MS,
+        changes: field("count", "1"),
+        ttl_change: TtlChange::Keep,
+    });
+    let options = ExecuteOptions::default();
+    assert!(eu.at(300).state().await.is_none());
+    for (lease_ms, seq) in [(300, None), (301, Some(1))] {
+        let expires_at = Duration::from_millis(START_MS + lease_ms);
+        let logged = eu.engine.try_write_redis_key_under_lease(key(1), &command, &options, expires_at);
+        assert_eq!(logged.unwrap().map(|logged| logged.dot.seq), seq);
+        assert_eq!(eu.state().await.is_some(), seq.is_some());
+    }
+}

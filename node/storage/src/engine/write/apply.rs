@@ -42,20 +42,6 @@ impl PendingWrite<'_> {
 
 impl EngineShared {
     /// Applies a command to its record, which must be cached or known not to exist.
-    pub(super) fn apply_command(
-        &self,
-        partition: &mut PartitionState,
-        key: Key,
-        command: &Command,
-        options: &ExecuteOptions,
-        now_ms: u64,
-    ) -> Result<WriteOutcome, EngineError> {
-        // The dot is consumed only when the write is logged, so a rejected command leaves no gap in the
-        // sequence numbers.
-        let write = self.create_pending_write(self.next_dot(partition), key, options, now_ms);
-        self.apply_pending_write(partition, &write, command)
-    }
-
     pub(super) fn apply_pending_write(
         &self,
         partition: &mut PartitionState,
@@ -98,6 +84,7 @@ impl EngineShared {
         }
     }
 
+    /// The dot is consumed only when the write is logged, so a rejected command leaves no gap in the sequence numbers.
     pub(super) fn next_dot(&self, partition: &PartitionState) -> Dot {
         let origin = self.local_origin();
         Dot { origin, seq: partition.last_assigned_seq(&origin) + 1 }

@@ -55,7 +55,10 @@ impl EngineShared {
         {
             return Ok(self.build_commit_result(partition, &key, saved_outcome));
         }
-        let outcome = self.prune_and_apply_command(partition, key, command, options, now_ms)?;
+        let outcome = self.prune_and_apply(partition, key, command, now_ms, |partition| {
+            let write = self.create_pending_write(self.next_dot(partition), key, options, now_ms);
+            self.apply_pending_write(partition, &write, command)
+        })?;
         if let Some(request_hash) = request_hash {
             partition.idempotency_cache.save_outcome(request_hash, outcome.clone(), now_ms);
         }

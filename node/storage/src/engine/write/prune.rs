@@ -6,11 +6,9 @@ use sojourn_model::session::pruning::EntryCounts;
 use sojourn_model::session::{Key, SessionView};
 use sojourn_model::step::SessionCommandError;
 
-use super::ExecuteOptions;
 use crate::engine::EngineError;
 use crate::engine::partition::PartitionState;
 use crate::engine::partition::deltas::ChangedRecordParts;
-use crate::engine::partition::idempotency::WriteOutcome;
 use crate::engine::shared::EngineShared;
 
 /// The record size from which every write to a Redis key checks for tombstones, not only a removal.
@@ -19,15 +17,15 @@ const LARGE_KEY_BYTES: usize = 32 << 10;
 const NEARLY_FULL_KEY_BYTES: usize = 1_280 << 10;
 
 impl EngineShared {
-    /// Applies a command, and prunes the record if it has many tombstones or they would make the command fail.
-    pub(super) fn prune_and_apply_command(
+    /// Applies a command with `apply`, and prunes the record if it has many tombstones or they would make that fail.
+    pub(super) fn prune_and_apply<T>(
         &self,
         partition: &mut PartitionState,
         key: Key,
         command: &Command,
-        options: &ExecuteOptions,
         now_ms: u64,
-    ) -> Result<WriteOutcome, EngineError> {
+        apply: impl Fn(&mut PartitionState) -> Result<T, EngineError>,
+    ) -> Result<T, EngineError> {
         let adds_tombstones = command.changes().is_some_and(|changes| {
             !changes.remove_attributes.is_empty()
                 || changes.change_sets.iter().any(|set| !set.remove.is_empty())
@@ -44,10 +42,10 @@ impl EngineShared {
         } else if adds_tombstones || key_bytes > LARGE_KEY_BYTES {
             self.prune(partition, key, now_ms, EntryCounts::is_worth_pruning)?;
         }
-        let outcome = self.apply_command(partition, key, command, options, now_ms);
+        let outcome = apply(partition);
         let is_full = matches!(outcome, Err(EngineError::Refused(SessionCommandError::LimitExceeded { .. })));
         if is_full && self.prune(partition, key, now_ms, |counts| counts.removed > 0)? {
-            return self.apply_command(partition, key, command, options, now_ms);
+            return apply(partition);
         }
         outcome
     }

@@ -1,6 +1,8 @@
 //! Executes Redis key writes without waiting. The caller holds the key's lock, and calls
 //! `prepare_redis_write` when a write cannot proceed.
 
+use std::time::Duration;
+
 use sojourn_model::command::{Command, RedisKeyAction};
 use sojourn_model::session::{Dot, Key, SessionView};
 
@@ -27,6 +29,18 @@ impl Engine {
         key: Key,
         command: &Command,
         options: &ExecuteOptions,
+    ) -> Result<Option<LoggedWrite>, EngineError> {
+        self.try_write_redis_key_under_lease(key, command, options, Duration::MAX)
+    }
+
+    /// Unstable. Like [`Self::try_write_redis_key`], but also returns `None` from the monotonic time `lease_expires_at`.
+    #[doc(hidden)]
+    pub fn try_write_redis_key_under_lease(
+        &self,
+        key: Key,
+        command: &Command,
+        options: &ExecuteOptions,
+        lease_expires_at: Duration,
     ) -> Result<Option<LoggedWrite>, EngineError> {
         let shared = &self.shared;
         let (partition, cell) = shared.partition_cell_for_key(&key)?;
@@ -55,12 +69,17 @@ impl Engine {
                 && state.cached_record(&key).is_some_and(|record| {
                     SessionView::open(record, &shared.decode_limits).is_ok_and(|view| !view.has_ended())
                 });
-            let outcome =
-                shared.prune_and_apply_command(state, key, command, options, shared.trusted_wall_ms()?)?;
+            let now_ms = shared.trusted_wall_ms()?;
+            let outcome = shared.prune_and_apply(state, key, command, now_ms, |state| {
+                let write = shared.create_pending_write(shared.next_dot(state), key, options, now_ms);
+                // The process can pause at any point, so check the lease after taking the timestamp. A later timestamp
+                // would win over the writes that the next owner has acknowledged.
+                let has_lease = shared.env.clock.monotonic() < lease_expires_at;
+                has_lease.then(|| shared.apply_pending_write(state, &write, command)).transpose()
+            })?;
             let bytes = state.cached_record(&key).map_or(0, |record| record.len() as u64);
             let logged = outcome
-                .dot
-                .zip(outcome.log_block_number)
+                .and_then(|outcome| outcome.dot.zip(outcome.log_block_number))
                 .map(|(dot, log_block_number)| LoggedWrite { dot, log_block_number });
             Ok(logged.map(|logged| (logged, was_counted, bytes)))
         };
