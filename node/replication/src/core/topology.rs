@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use sojourn_membership::{Membership, NodeState};
 use sojourn_model::placement::{Layout, RegionReplicas};
-use sojourn_model::session::{Origin, Partition, ReplicaId};
+use sojourn_model::session::{Origin, Partition, ReplicaId, VersionVector};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::in_sync::{Nodes, Roster};
@@ -76,6 +76,11 @@ impl Topology {
     #[must_use]
     pub fn region_of(&self, replica: ReplicaId) -> Option<&str> {
         self.node_regions.get(&replica).map(String::as_str)
+    }
+
+    /// Removes the writes of other regions from `vector`.
+    pub(super) fn retain_regional_writes(&self, vector: &mut VersionVector) {
+        vector.dots.retain(|origin, _| self.region_of(origin.replica) == Some(self.region()));
     }
 
     /// Returns the number of partitions in the cluster.

@@ -188,11 +188,7 @@ impl ReplicationCore {
             && self.in_sync().has_majority()
             && self.in_sync().has_evicted(from)
         {
-            for vector in peer_version_vectors.values_mut() {
-                vector.dots.retain(|origin, _| {
-                    self.topology.region_of(origin.replica) == Some(self.topology.region())
-                });
-            }
+            peer_version_vectors.values_mut().for_each(|vector| self.topology.retain_regional_writes(vector));
         }
         let target = CatchUpTarget {
             peer_version_vectors,

@@ -32,7 +32,7 @@ impl Surroundings for CoreSurroundings<'_> {
         let topology = self.topology;
         let regional_writes = |partition| {
             let mut vector = self.storage.vector(partition);
-            vector.dots.retain(|origin, _| topology.region_of(origin.replica) == Some(topology.region()));
+            topology.retain_regional_writes(&mut vector);
             (partition, vector)
         };
         // Include the partitions that have moved away, because this node may have been their last owner.
