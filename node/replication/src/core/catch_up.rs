@@ -23,18 +23,29 @@ impl ReplicationCore {
         // Wait for acknowledgments until a full page fits, because small pages would need too many log reads.
         let bytes_max = config.batch_bytes_max.min(config.in_flight_bytes_max / 2);
         let is_full = link.buffered_bytes() + bytes_max > config.buffer_bytes_max;
-        if link.bytes_reserved_for_log_read.is_some() || window_bytes_free < bytes_max || is_full {
+        let is_busy = link.bytes_reserved_for_log_read.is_some() || link.copy_pacer.has_page_in_flight();
+        if is_busy || window_bytes_free < bytes_max || is_full {
             return;
         }
-        // Reserve buffer space now, so that the page still fits when the read completes.
-        link.bytes_reserved_for_log_read = Some(bytes_max);
         let range = |(&(partition, origin), range): (&(Partition, Origin), &CatchUpRange)| LogRange {
             partition,
             origin,
             after_seq: range.after_seq,
             last_seq_inclusive: range.last_seq,
         };
-        let missing_ranges = link.catch_up_ranges.iter().map(range).collect();
+        // Redis writes wait for the partitions that a neighbor serves, so those that it is only copying come last.
+        let may_pace = self.topology.is_peer_in_same_region(peer) && link.buffer_overflowed_at.is_none();
+        let (copied, awaited): (Vec<_>, Vec<_>) = link
+            .catch_up_ranges
+            .iter()
+            .map(range)
+            .partition(|range| may_pace && !self.topology.serves_reads(peer, range.partition));
+        let (missing_ranges, bytes_max) = match awaited.is_empty() {
+            true => (copied, link.copy_pacer.begin_page(bytes_max)),
+            false => (awaited, bytes_max),
+        };
+        // Reserve buffer space now, so that the page still fits when the read completes.
+        link.bytes_reserved_for_log_read = Some(bytes_max);
         context.effects.push(Effect::ReadLog { peer, link: link.id, missing_ranges, bytes_max });
     }
 
@@ -50,8 +61,10 @@ impl ReplicationCore {
         if self.current_link(to, link_id).and_then(|link| link.bytes_reserved_for_log_read.take()).is_none() {
             return;
         }
-        self.send_log_entries(to, page.entries, context);
+        let sent_bytes = self.send_log_entries(to, page.entries, context);
         let Some(link) = self.current_link(to, link_id) else { return };
+        let entry_count = link.acked_entry_count + link.in_flight_entries.len() as u64;
+        link.copy_pacer.record_read(sent_bytes, entry_count, context.now);
         for (key, reached) in page.last_seq_read {
             let Some(range) = link.catch_up_ranges.get_mut(&key) else { continue };
             range.after_seq = range.after_seq.max(reached);
@@ -75,9 +88,15 @@ impl ReplicationCore {
         self.send_queued_entries(to, context);
     }
 
-    fn send_log_entries(&mut self, to: ReplicaId, entries: Vec<LogEntry>, context: &mut EventContext<'_>) {
+    /// Returns the size of the entries that the peer still needed.
+    fn send_log_entries(
+        &mut self,
+        to: ReplicaId,
+        entries: Vec<LogEntry>,
+        context: &mut EventContext<'_>,
+    ) -> usize {
         let partition_count = self.topology.partition_count();
-        let Some(peer) = self.peers.get_mut(&to) else { return };
+        let Some(peer) = self.peers.get_mut(&to) else { return 0 };
         let mut outbound = Vec::with_capacity(entries.len());
         for entry in entries {
             let partition = entry.key.partition(partition_count);
@@ -94,7 +113,7 @@ impl ReplicationCore {
                 });
             }
         }
-        let Some(link) = &mut peer.link else { return };
+        let Some(link) = &mut peer.link else { return 0 };
         // A batch has one relay flag. The sort is stable, so each range stays in order.
         outbound.sort_by_key(|outbound| outbound.peer_should_relay_to_its_region);
         for group in outbound
@@ -113,6 +132,7 @@ impl ReplicationCore {
                 });
             }
         }
+        outbound.iter().map(|outbound| outbound.entry.memory_bytes()).sum()
     }
 
     /// Schedules the entries `after_seq + 1..=until_seq` to be read from the log and sent to `peer`. `key`

@@ -8,6 +8,7 @@ use sojourn_base::env::ClockReading;
 use sojourn_model::session::{Origin, Partition};
 use sojourn_storage::engine::LogEntry;
 
+use super::copy_pacer::CopyPacer;
 use super::{Heartbeat, LocalStorageView};
 use crate::config::ReplicationConfig;
 use crate::vectors::PartitionVectors;
@@ -136,6 +137,7 @@ pub(super) struct Link {
     /// The send buffer space that is reserved for the result of an in-flight log read, in bytes. `None` if no
     /// read is in flight.
     pub(super) bytes_reserved_for_log_read: Option<usize>,
+    pub(super) copy_pacer: CopyPacer,
     /// This node's replication progress, as last reported to the peer in the link's heartbeats: the highest
     /// sequence number received, per partition and writing node.
     pub(super) last_vectors_reported_to_peer: PartitionVectors,
@@ -169,6 +171,7 @@ impl Link {
             buffer_overflowed_at: None,
             catch_up_ranges: BTreeMap::new(),
             bytes_reserved_for_log_read: None,
+            copy_pacer: CopyPacer::new(),
             last_vectors_reported_to_peer: PartitionVectors::new(),
             has_compared_version_vectors: false,
             has_received_version_vectors: false,
@@ -262,6 +265,7 @@ impl Link {
             .filter(|newly_acked| *newly_acked <= self.in_flight_entries.len())?;
         self.acked_entry_count = entries;
         self.last_ack_at = now;
+        self.copy_pacer.record_ack(entries, now);
         let acked: Vec<OutboundEntry> = self.in_flight_entries.drain(..newly_acked).collect();
         self.in_flight_bytes -= acked.iter().map(|outbound| entry_size_bytes(&outbound.entry)).sum::<usize>();
         Some(acked)

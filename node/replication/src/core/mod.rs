@@ -32,6 +32,7 @@ mod clock;
 pub(crate) mod collection;
 mod confirm;
 mod connectivity;
+mod copy_pacer;
 mod digests;
 mod event;
 mod gaps;

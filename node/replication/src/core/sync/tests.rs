@@ -309,3 +309,30 @@ fn sync_needs_majority_of_a_single_group() {
     };
     assert!(done(1, 0) && !done(3, 4) && done(3, 5));
 }
+
+#[test]
+fn copy_leaves_room_for_client_writes_on_a_slow_neighbors_link() {
+    let mut net = cluster_before_layout_change(1);
+    for _ in 0..200 {
+        net.write(1, 0, 1_000);
+    }
+    net.deliver_all();
+    (1..=7).for_each(|node| net.apply_layout(node, &layout_change()));
+    let mut bytes_max = 0;
+    while bytes_max == 0 {
+        if !net.deliver_one() {
+            net.advance_clock(Duration::from_millis(10));
+        }
+        bytes_max = bytes_in_flight_to_new_replica(&net);
+    }
+    net.paused_nodes.push(5);
+    net.run_for(Duration::from_millis(300));
+    bytes_max = bytes_max.max(bytes_in_flight_to_new_replica(&net));
+    assert!(bytes_max < 20_000, "a write would wait behind {bytes_max} bytes");
+    net.paused_nodes.clear();
+    net.run_until("complete", ONE_MINUTE, |net| net.have_all_writes(&[1, 5]));
+}
+
+fn bytes_in_flight_to_new_replica(net: &TestCluster) -> usize {
+    net.nodes[&1].core.peers[&ReplicaId(5)].link.as_ref().unwrap().in_flight_bytes
+}
