@@ -60,18 +60,19 @@ impl Pipeline {
     /// would apply it again.
     pub(crate) async fn send_request(
         &self,
-        call: Call,
+        call: Option<Call>,
         required_incarnation: Option<u64>,
         timeout_ms: u32,
         deadline: Instant,
     ) -> PipelineResult {
-        let _permit = self.window.acquire(deadline, matches!(call, Call::Revoke(_))).await.map_err(
-            |error| match error {
-                WindowError::Closed => PipelineError::NotExecuted(self.close_error()),
-                WindowError::DeadlineExceeded => PipelineError::NotExecuted(Error::DeadlineExceeded),
-                WindowError::NodeOverloaded => PipelineError::Shed(node_overloaded_error()),
-            },
-        )?;
+        let _permit =
+            self.window.acquire(deadline, matches!(call, Some(Call::Revoke(_)))).await.map_err(|error| {
+                match error {
+                    WindowError::Closed => PipelineError::NotExecuted(self.close_error()),
+                    WindowError::DeadlineExceeded => PipelineError::NotExecuted(Error::DeadlineExceeded),
+                    WindowError::NodeOverloaded => PipelineError::Shed(node_overloaded_error()),
+                }
+            })?;
         let (mut guard, response) = self.enqueue_request(required_incarnation, call, timeout_ms)?;
         match timeout_at(deadline, response).await {
             Ok(response) => {
@@ -197,14 +198,14 @@ impl Pipeline {
     fn enqueue_request(
         &self,
         required_node_incarnation: Option<u64>,
-        request: Call,
+        call: Option<Call>,
         timeout_ms: u32,
     ) -> Result<(RequestCancelGuard<'_>, oneshot::Receiver<PipelineResult>), PipelineError> {
         let (sender, receiver) = oneshot::channel();
         let traceparent = trace::current_traceparent();
         // The real ID is assigned under the lock. `u64::MAX` has the longest encoding, so the size is never
         // underestimated.
-        let mut request = PipelineCall { id: u64::MAX, timeout_ms, call: Some(request), traceparent };
+        let mut request = PipelineCall { id: u64::MAX, timeout_ms, call, traceparent };
         let size_bytes = request.encoded_len();
         if size_bytes > self.limits.request_bytes_max {
             return Err(PipelineError::NotExecuted(request_too_large_error(

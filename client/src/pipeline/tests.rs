@@ -26,7 +26,7 @@ fn get_request(id_bytes: usize) -> Call {
 }
 
 async fn send(pipeline: &Pipeline, call: Call) -> Result<Reply, PipelineError> {
-    pipeline.send_request(call, None, 0, runtime::now() + Duration::from_secs(10)).await
+    pipeline.send_request(Some(call), None, 0, runtime::now() + Duration::from_secs(10)).await
 }
 
 fn next_batch(pipeline: &Pipeline) -> Option<Vec<PipelineCall>> {
@@ -89,7 +89,7 @@ async fn late_response_does_not_reach_next_user_of_slot() {
 #[tokio::test]
 async fn timed_out_request_is_not_sent() {
     let pipeline = Pipeline::new(LIMITS);
-    let late = pipeline.send_request(get_request(1), None, 0, runtime::now()).await;
+    let late = pipeline.send_request(Some(get_request(1)), None, 0, runtime::now()).await;
     assert!(matches!(late, Err(PipelineError::NotExecuted(Error::DeadlineExceeded))));
     assert!(next_batch(&pipeline).is_none());
 }

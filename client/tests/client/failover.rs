@@ -153,6 +153,15 @@ async fn login_avoids_an_unresponsive_node_without_creating_a_session_there() {
 }
 
 #[tokio::test]
+async fn login_counts_once_toward_a_rate_limit() {
+    let (cluster, client, _) = start().await;
+    let requests = || NODES.iter().flat_map(|(_, name)| cluster.received_requests(name)).count();
+    let before = requests();
+    client.create("shop").changes(Changes::new().auth(Auth::new("ada"))).await.unwrap();
+    assert_eq!(requests(), before + 1);
+}
+
+#[tokio::test]
 async fn login_with_lost_response_is_not_repeated() {
     let cluster = Cluster::start(&NODES[..1]);
     let client = cluster.connect(cluster.config("us-1")).await.unwrap();

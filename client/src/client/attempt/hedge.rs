@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sojourn_proto::session::v1::BatchGetRequest;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 
@@ -87,20 +86,18 @@ impl ClientInner {
         let interval = capped(interval, settings.deadline);
         loop {
             tokio::time::sleep(interval).await;
-            if !responds_within(node, "default", interval).await {
+            if !responds_within(node, interval).await {
                 return;
             }
         }
     }
 }
 
-/// Probes `node` with an empty batch read, which a live node answers immediately.
-pub(super) async fn responds_within(node: &NodeConnectionPool, namespace: &str, timeout: Duration) -> bool {
+/// Probes `node` with an empty request. A live node rejects that immediately, before any access check or rate limit.
+pub(super) async fn responds_within(node: &NodeConnectionPool, timeout: Duration) -> bool {
     let responses_before = node.response_count();
     let Some(pipeline) = node.next_pipeline() else { return false };
-    let empty_batch = BatchGetRequest { namespace: namespace.to_owned(), ..BatchGetRequest::default() };
     let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
-    let probe =
-        pipeline.send_request(Call::BatchGet(empty_batch), None, timeout_ms, runtime::now() + timeout);
+    let probe = pipeline.send_request(None, None, timeout_ms, runtime::now() + timeout);
     probe.await.is_ok() || node.response_count() != responses_before
 }

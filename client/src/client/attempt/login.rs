@@ -20,17 +20,13 @@ pub(super) fn is_unrepeatable(create: &CreateRequest) -> bool {
 
 impl RoutedRequest<'_> {
     /// Probes the node first, because the login cannot fail over once it was sent.
-    pub(super) async fn attempt_login(
-        &self,
-        node: &NodeConnectionPool,
-        namespace: &str,
-    ) -> Result<Reply, AttemptError> {
+    pub(super) async fn attempt_login(&self, node: &NodeConnectionPool) -> Result<Reply, AttemptError> {
         let client = self.client;
         let tried = self.tried_node_indexes.len();
         if tried < self.routes.node_pools.len() && tried <= client.config.retries_max as usize {
             let _trial = node.health.start_trial();
             let timeout = Duration::from_millis(client.config.attempt_timeout_ms.into());
-            if !responds_within(node, namespace, capped(timeout, self.settings.deadline)).await {
+            if !responds_within(node, capped(timeout, self.settings.deadline)).await {
                 node.health.record_failure(client.uptime(), 0);
                 return Err(AttemptError::Retryable(Error::unavailable("a node did not respond to a probe")));
             }

@@ -98,7 +98,7 @@ impl RetryableRequest for RoutedRequest<'_> {
         let outcome = if let Call::Create(create) = &self.request
             && login::is_unrepeatable(create)
         {
-            self.attempt_login(&node_pool, &create.namespace).await
+            self.attempt_login(&node_pool).await
         } else if self.should_hedge() {
             let next_node = || self.choose_next_node().map(|(_, node_pool)| node_pool);
             self.client.attempt_with_hedging(&node_pool, next_node, &self.request, self.settings).await
@@ -190,7 +190,7 @@ impl ClientInner {
         let responses_before = pipeline.received_response_count();
         let (attempt_deadline, timeout_ms) = self.attempt_deadline_and_timeout(settings);
         let failure = match pipeline
-            .send_request(call.clone(), required_incarnation, timeout_ms, attempt_deadline)
+            .send_request(Some(call.clone()), required_incarnation, timeout_ms, attempt_deadline)
             .await
         {
             Ok(Reply::Error(error)) => {

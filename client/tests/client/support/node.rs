@@ -89,7 +89,13 @@ impl FakeNode {
         let mut replies = Vec::new();
         for call in request.calls.into_iter().rev() {
             let id = call.id;
-            let call = call.call.unwrap();
+            let Some(call) = call.call else {
+                if !matches!(behavior, Behavior::Unresponsive) {
+                    let reply = Reply::Error(build_error(Code::InvalidArgument, "INVALID_ARGUMENT"));
+                    replies.push(PipelineReply { id, reply: Some(reply) });
+                }
+                continue;
+            };
             self.state.requests.lock().unwrap().push(call.clone());
             let reply = match behavior {
                 Behavior::Unresponsive => continue,
