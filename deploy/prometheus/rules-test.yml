@@ -68,6 +68,14 @@ tests:
       - expr: count(ALERTS{alertname="SojournReplicasDiffer", alertstate="firing"})
         eval_time: 65m
         exp_samples: [{labels: '{}', value: 1}]
+  - interval: 1m
+    input_series:
+      # Two scrapes fail.
+      - {series: 'sojourn_differing_partitions{instance="eu-1"}', values: '3x18 stale _ 3x20'}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="SojournReplicasDiffer", alertstate="firing"})
+        eval_time: 35m
+        exp_samples: [{labels: '{}', value: 1}]
   - interval: 5m
     input_series:
       # The certificates expire 13 days and 21 days after the test starts.

@@ -74,7 +74,8 @@ groups:
           remedy: Check the node's disk and CPU, and the network bandwidth between it and its peers.
           runbook_url: docs/operate/alerts.md#sojournreplicationlags
       - alert: SojournReplicasDiffer
-        expr: sojourn_differing_partitions > 0
+        # A failed scrape must not restart the 30 minutes.
+        expr: last_over_time(sojourn_differing_partitions[5m]) > 0
         for: 30m
         labels: {severity: ticket}
         annotations:

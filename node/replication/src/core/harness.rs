@@ -77,8 +77,8 @@ pub(super) struct FakeEngine {
     truncated_through: BTreeMap<(Partition, Origin), u64>,
     /// Simulated record changes that have no log entry, as one bit per change.
     unlogged_changes: BTreeMap<Partition, u64>,
-    /// A partition in which transfers fail to deliver unlogged changes.
-    pub(super) unrepairable_partition: Option<Partition>,
+    /// The partitions in which transfers fail to deliver unlogged changes.
+    pub(super) unrepairable_partitions: Vec<Partition>,
     pub(super) deferred_origins: BTreeSet<Origin>,
     retired_floors: RetiredOriginsByPartition,
 }
@@ -136,7 +136,7 @@ impl FakeEngine {
     }
 
     fn merge_unlogged_changes(&mut self, partition: Partition, changes: u64) {
-        if self.unrepairable_partition != Some(partition) {
+        if !self.unrepairable_partitions.contains(&partition) {
             *self.unlogged_changes.entry(partition).or_default() |= changes;
         }
     }

@@ -161,6 +161,8 @@ pub struct ReplicationCore {
     /// The progress and backoff of each partition's anti-entropy repair. A repair copies the partition from a
     /// peer whose hash of the records differs from this node's.
     anti_entropy_repairs: BTreeMap<Partition, PartitionRepairState>,
+    /// The monotonic time before which no anti-entropy repair starts.
+    next_repair_at: Duration,
     /// When each partition's handover was confirmed, in monotonic time. The handover of a partition that has
     /// moved away is confirmed once all its replicas have this node's log entries. If that stops being true,
     /// the partition is removed from the map.
@@ -276,6 +278,7 @@ impl ReplicationCore {
             unfilled_log_gaps: BTreeMap::new(),
             digest_mismatches: BTreeMap::new(),
             anti_entropy_repairs: BTreeMap::new(),
+            next_repair_at: Duration::ZERO,
             new_replicas_caught_up_since: BTreeMap::new(),
             is_pre_deletion_check_running: false,
             next_gossip_at,

@@ -39,7 +39,7 @@ impl ReplicationCore {
         context: &mut EventContext<'_>,
     ) {
         let complete = transferred_writes.is_some();
-        self.record_repair_result(partition, context.local_state);
+        self.record_repair_result(partition, context);
         if !sojourn_model::injected_bug!(TransferIsNotConfirmed) {
             self.send_write_confirmations(transferred_writes.unwrap_or_default(), context);
         }
@@ -50,6 +50,7 @@ impl ReplicationCore {
             }
         }
         self.start_queued_transfers(context);
+        self.start_next_repair(context);
     }
 
     pub(super) fn start_queued_transfers(&mut self, context: &mut EventContext<'_>) {

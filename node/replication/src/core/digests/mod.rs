@@ -10,6 +10,9 @@
 //!
 //! Digests also differ briefly because each replica deletes expired records by its own clock. A transfer that
 //! changes nothing therefore doubles the delay before the next one.
+//!
+//! If one node differs in many partitions, all of its peers repair from it. So that they do not saturate it, each runs
+//! one repair at a time, and pauses after one that changed nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -44,6 +47,8 @@ const BACKOFF_DOUBLINGS_MAX: u32 = 10;
 pub(super) struct DigestMismatch {
     first_observed_at: Duration,
     observation_count: u32,
+    /// Whether a comparison has confirmed the mismatch after its repair delay.
+    is_repair_due: bool,
 }
 
 /// The anti-entropy repair state of one partition. It tracks the pending repair, and counts recent repairs
@@ -130,7 +135,7 @@ impl ReplicationCore {
                 self.record_mismatch(from, partition, context);
             }
         }
-        self.start_queued_transfers(context);
+        self.start_next_repair(context);
     }
 
     /// Samples the shared partitions for a peer whose version vectors differ, at most once per repair delay.
@@ -168,26 +173,41 @@ impl ReplicationCore {
                 self.anti_entropy_repairs.remove(&partition);
             }
         }
-        self.start_queued_transfers(context);
+        self.start_next_repair(context);
     }
 
     fn record_mismatch(&mut self, from: ReplicaId, partition: Partition, context: &EventContext<'_>) {
-        let new_mismatch = DigestMismatch { first_observed_at: context.now, observation_count: 0 };
-        let mismatch = self.digest_mismatches.entry((from, partition)).or_insert(new_mismatch);
+        let new_mismatch =
+            DigestMismatch { first_observed_at: context.now, observation_count: 0, is_repair_due: false };
+        let mut mismatch = self.digest_mismatches.get(&(from, partition)).copied().unwrap_or(new_mismatch);
         mismatch.observation_count = mismatch.observation_count.saturating_add(1);
-        let mismatch = *mismatch;
-        if !self.is_repair_due(partition, mismatch, context.now)
-            || self.source_peer_by_incoming_partition.contains_key(&partition)
-        {
+        mismatch.is_repair_due = self.is_repair_due(partition, mismatch, context.now);
+        self.digest_mismatches.insert((from, partition), mismatch);
+    }
+
+    pub(super) fn start_next_repair(&mut self, context: &mut EventContext<'_>) {
+        let is_repairing = self.anti_entropy_repairs.values().any(|repair| repair.before_transfer.is_some());
+        if is_repairing || context.now < self.next_repair_at {
             return;
         }
+        let due = self.digest_mismatches.iter().filter(|((_, partition), mismatch)| {
+            mismatch.is_repair_due && !self.source_peer_by_incoming_partition.contains_key(partition)
+        });
+        let Some((&(from, partition), &mismatch)) =
+            due.min_by_key(|(_, mismatch)| mismatch.first_observed_at)
+        else {
+            return;
+        };
         self.digest_mismatches.retain(|(_, other), _| *other != partition);
         // The partition counts as differing until a comparison succeeds. A futile repair must not restart an alert.
-        self.digest_mismatches
-            .insert((from, partition), DigestMismatch { first_observed_at: context.now, ..mismatch });
+        self.digest_mismatches.insert(
+            (from, partition),
+            DigestMismatch { first_observed_at: context.now, is_repair_due: false, ..mismatch },
+        );
         self.anti_entropy_repairs.entry(partition).or_default().before_transfer =
             Some(sample(partition, context.local_state));
         self.queued_transfer_sources.entry(partition).or_insert(from);
+        self.start_queued_transfers(context);
     }
 
     fn is_repair_due(&self, partition: Partition, mismatch: DigestMismatch, now: Duration) -> bool {
@@ -209,13 +229,14 @@ impl ReplicationCore {
 
     /// Updates a partition's repair backoff after a transfer has ended. The backoff grows if the transfer
     /// changed nothing, and is reset otherwise. Does nothing if no repair was pending.
-    pub(super) fn record_repair_result(&mut self, partition: Partition, local_state: &dyn LocalStorageView) {
+    pub(super) fn record_repair_result(&mut self, partition: Partition, context: &EventContext<'_>) {
         let Some(repair) = self.anti_entropy_repairs.get_mut(&partition) else { return };
-        let after = sample(partition, local_state);
+        let after = sample(partition, context.local_state);
         match repair.before_transfer.take() {
             // Concurrent writes hide the result. The next equal sample resets the backoff then.
             Some(before) if after.digest == before.digest || after.vector_hash != before.vector_hash => {
-                repair.consecutive_no_op_transfers += 1
+                repair.consecutive_no_op_transfers += 1;
+                self.next_repair_at = context.now + Duration::from_millis(self.config.gossip_stall_ms);
             }
             Some(_) => drop(self.anti_entropy_repairs.remove(&partition)),
             None => {}

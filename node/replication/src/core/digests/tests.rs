@@ -54,10 +54,7 @@ fn repairs_unlogged_changes_then_stops_transferring() {
 
 #[test]
 fn mismatches_with_disconnected_peer_are_not_counted() {
-    // Allow only one transfer at a time, so that the other repairs are still queued when the peer
-    // disconnects.
-    let config = ReplicationConfig { transfers_max: 1, ..ReplicationConfig::default() };
-    let mut net = TestCluster::new(7, &[2], &config);
+    let mut net = TestCluster::new(7, &[2], &ReplicationConfig::default());
     net.connect_all();
     net.write(1, 0, 30);
     net.converge(ONE_MINUTE);
@@ -95,7 +92,7 @@ fn transient_mismatch_causes_no_transfer() {
 #[test]
 fn ineffective_repairs_back_off_exponentially() {
     let mut net = converged_cluster();
-    net.nodes.get_mut(&2).unwrap().engine.unrepairable_partition = Some(Partition(1));
+    net.nodes.get_mut(&2).unwrap().engine.unrepairable_partitions = vec![Partition(1)];
     net.nodes.get_mut(&1).unwrap().engine.add_unlogged_change(Partition(1), 3);
     let mut spent = Vec::new();
     for _ in 0..3 {
@@ -123,4 +120,22 @@ fn finds_and_repairs_a_difference_while_writes_are_always_in_flight() {
         assert_eq!(node.engine.digest(Partition(1)), net.nodes[&5].engine.digest(Partition(1)));
         assert_eq!(node.core.diverged_partition_count(), 0);
     }
+}
+
+#[test]
+fn futile_repairs_of_many_partitions_are_a_second_apart() {
+    let mut net = converged_cluster();
+    for node in net.nodes.values_mut() {
+        node.engine.unrepairable_partitions = (0..4).map(Partition).collect();
+    }
+    for partition in 0..4 {
+        net.nodes.get_mut(&2).unwrap().engine.add_unlogged_change(Partition(partition), 3);
+    }
+    for _ in 0..60 {
+        let before = net.nodes[&1].received_transfers.len();
+        net.run_for(Duration::from_millis(500));
+        assert!(net.nodes[&1].received_transfers.len() <= before + 1);
+    }
+    assert!((0..4).all(|partition| net.nodes[&1].received_transfers.contains(&(2, Partition(partition)))));
+    assert_eq!(net.nodes[&1].core.diverged_partition_count(), 4);
 }
