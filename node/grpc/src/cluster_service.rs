@@ -162,14 +162,16 @@ impl ClusterService for ClusterServiceImpl {
         let local_node = membership.nodes.get(&handler.coordinator.router.local_replica());
         let include_digests = request.into_inner().include_digests;
         let engine_stats = handler.coordinator.engine.stats();
-        let verdict = handler.readiness.refresh();
-        let in_sync = handler.replication.watch_in_sync_status().borrow().clone();
         let key = membership.keys.get(&handler.coordinator.router.local_replica());
         let digests = if include_digests { self.partition_digests(&membership) } else { Vec::new() };
         // If the Raft log cannot be read from disk, report zeros instead of failing the request.
         let (raft_log_term, raft_log_index) =
             self.membership_handle.last_log_term_and_index().await.unwrap_or_default();
         let disk = handler.disk_usage(&self.disk_store).await;
+        let live_sessions = handler.request_service.estimate_live_sessions().await.ok();
+        // Readiness comes after all waits, so that a slow disk cannot make it outdated.
+        let verdict = handler.readiness.refresh();
+        let in_sync = handler.replication.watch_in_sync_status().borrow().clone();
         let record = *handler.cluster_record.borrow();
         Ok(Response::new(pb::GetStatusResponse {
             node: local_node.map(|node| encode_member(node, &membership)),
@@ -183,7 +185,7 @@ impl ClusterService for ClusterServiceImpl {
             next_layout_version: next_layout_version(&membership),
             unsynced_replica_ids: replica_ids_still_copying_data(&membership),
             sessions: engine_stats.records,
-            live_sessions: handler.request_service.estimate_live_sessions().await.ok(),
+            live_sessions,
             uptime_ms: Some(self.uptime_ms()),
             resident_bytes: engine_stats.cache_bytes,
             held_bytes: engine_stats.held_bytes,
