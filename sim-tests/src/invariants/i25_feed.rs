@@ -68,12 +68,15 @@ impl Invariant for ChangeFeedInvariant {
             let mut erased_writes = 0..feed.erased_write_count;
             for session in oracle.sessions_with_requests() {
                 let gap_us = feed.last_missed_writes_at_us(self.partitions_by_session.get(&session));
+                // One event accounts for a request and its retries.
+                let mut checked = BTreeSet::new();
                 let mut required = oracle
                     .possibly_applied_writes(session)
                     .filter(|request| oracle.is_write_guaranteed_durable(request));
                 if let Some(request) = required.find(|request| {
                     !may_be_missing_from_feed(request, gap_us, oracle)
                         && !feed.contains_required_event_for(request, oracle)
+                        && checked.insert(request.id.0)
                         && (request.planned_operation.action == Action::Revoke
                             || !oracle.may_have_ended_without_revoke(session)
                             || erased_writes.next().is_none())

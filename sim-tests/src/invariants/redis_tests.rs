@@ -536,6 +536,27 @@ fn only_a_current_and_intolerable_fault_shows_which_end_of_a_cut_link_is_bad() {
 }
 
 #[test]
+fn only_an_end_of_the_latest_cut_link_may_still_be_returning() {
+    let failed_request = |other_ends: [u16; 2]| {
+        let faults = other_ends.map(|to| Fault::OneWay { from: NodeId(1), to: NodeId(to) });
+        let mut history = string_key_history();
+        history.run = history
+            .run
+            .with_faults(&faults)
+            .modify_plan(|plan| plan.level = SimulationDetailLevel::FullStack);
+        for index in 0..faults.len() {
+            history.run.start_fault(index).observe_fault(index).advance_ms(2_100);
+            history.run.end_fault(index);
+            history.run.advance_ms(300);
+        }
+        history.execute(Delete, error_reply());
+        history
+    };
+    failed_request([2, 0]).assert_passes();
+    failed_request([0, 2]).assert_violates("G7");
+}
+
+#[test]
 fn only_the_bad_node_becomes_unready() {
     let sampled = |node, state, ms| {
         let mut history = with_slow_links(&[1], ms);

@@ -90,9 +90,14 @@ impl ClusterHealthHistory {
             |span: &TimeSpan| span.overlaps(from_us, until_us) && span.from_us + FAILOVER_US_MAX <= from_us;
         let mut evidence: Vec<_> = region.symptoms.iter().filter(|(_, span)| is_established(span)).collect();
         if evidence.is_empty() {
-            let reconnecting = region.impairments_during(from_us, until_us);
-            evidence
-                .extend(reconnecting.filter(|(impairment, _)| matches!(impairment, Impairment::CutLink(..))));
+            // The end that left during the latest cut is still returning.
+            let is_reconnecting =
+                |link| region.impairments_during(from_us, until_us).any(|(other, _)| other == link);
+            evidence.extend(region.symptoms.iter().filter(|(link, span)| {
+                matches!(link, Impairment::CutLink(..)) && span.from_us <= from_us && is_reconnecting(link)
+            }));
+            let latest_us = evidence.iter().map(|(_, span)| span.until_us).max();
+            evidence.retain(|(_, span)| Some(span.until_us) == latest_us);
         }
         let mut ends = region.members_throughout(from_us, until_us);
         ends.retain(|end| {

@@ -217,7 +217,10 @@ impl RegionHistoryBuilder<'_> {
         if let Some(until_us) = recovered_us.max() {
             self.region.impairments.push((impairment, TimeSpan { until_us, ..span }));
             if !matches!(impairment, Impairment::LostWrites(_) | Impairment::Degraded(_)) {
-                self.region.symptoms.push((impairment, cause));
+                // A removed node never recovers, but it stops affecting the region.
+                self.region
+                    .symptoms
+                    .push((impairment, TimeSpan { until_us: cause.until_us.min(until_us), ..cause }));
             }
         }
     }
