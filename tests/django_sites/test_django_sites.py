@@ -10,20 +10,27 @@ from tests.support.cluster import Cluster
 from tests.support.databases import running_postgres
 from tests.support.processes import run
 
-PREVIOUS_RELEASE = "7983501e"
+# The length of the session keys that each release creates.
+KEY_LENGTHS = {"08c6f67b": 43, "7983501e": 23}
 MIDDLEWARE = {
     "django.contrib.sessions.backends.db": "django.contrib.sessions.middleware.SessionMiddleware",
     "sojourn.django": "sojourn.django.SessionMiddleware",
 }
 
 
+@pytest.fixture(scope="module", params=KEY_LENGTHS)
+def release(request):
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def previous_package(directory):
-    if not run("git", "rev-parse", "--quiet", "--verify", PREVIOUS_RELEASE, cwd=ROOT, status=None):
-        pytest.skip(f"this clone lacks commit {PREVIOUS_RELEASE}")
-    archive = directory / "previous.zip"
-    run("git", "archive", "--output", archive, f"{PREVIOUS_RELEASE}:client/python/src", cwd=ROOT)
-    return archive
+def previous_package(release, directory):
+    """The variables that describe an earlier release of the package to its upgrade tests."""
+    if not run("git", "rev-parse", "--quiet", "--verify", release, cwd=ROOT, status=None):
+        pytest.skip(f"this clone lacks commit {release}")
+    archive = directory / f"{release}.zip"
+    run("git", "archive", "--output", archive, f"{release}:client/python/src", cwd=ROOT)
+    return {"PREVIOUS_PACKAGE": archive, "PREVIOUS_KEY_LENGTH": KEY_LENGTHS[release]}
 
 
 def test_first_example_after_an_install_from_a_git_url(cluster, tmp_path):
@@ -34,15 +41,15 @@ def test_first_example_after_an_install_from_a_git_url(cluster, tmp_path):
 
 
 def test_package_upgrade(python, cluster, previous_package, tmp_path):
-    variables = {"PREVIOUS_PACKAGE": previous_package, "RENEWED_KEY_LENGTH": 40}
+    variables = previous_package | {"RENEWED_KEY_LENGTH": 40}
     run_package_tests(python, cluster, "test_django_upgrade.py", tmp_path, **variables)
 
 
-def test_package_upgrade_before_the_nodes(python, previous_package, pytestconfig, tmp_path):
-    if not pytestconfig.option.old_binaries:
-        pytest.skip("needs --old-binaries")
-    variables = {"PREVIOUS_PACKAGE": previous_package, "RENEWED_KEY_LENGTH": 66}
-    with Cluster(pytestconfig.option.old_binaries.resolve(), tmp_path, eu=1, us=1) as cluster:
+def test_package_upgrade_before_the_nodes(python, release, previous_package, request, tmp_path):
+    is_legacy = release == "08c6f67b"
+    binaries = request.getfixturevalue("legacy_binaries" if is_legacy else "old_binaries")
+    variables = previous_package | {"RENEWED_KEY_LENGTH": 66 if is_legacy else 40}
+    with Cluster(binaries, tmp_path, eu=1, us=1) as cluster:
         run_package_tests(python, cluster.up(), "test_django_upgrade.py", tmp_path, **variables)
 
 

@@ -19,7 +19,7 @@ def sites():
 def test_the_sessions_and_cookies_of_the_old_package_keep_working(browser):
     written = browser.visit("old", ["login", new_user()], ["set", "cart", {"é": [1]}], ["set_expiry", 9000])
     key = browser.cookies["sessionid"]
-    assert len(key) == 43
+    assert len(key) == int(os.environ["PREVIOUS_KEY_LENGTH"])
     assert browser.visit("new", ["get_user"], ["set", "a", 1]) == browser.visit("old") == {**written, "a": 1}
     assert browser.cookies["sessionid"] == key
     assert browser.visit("new", ["cycle"]) == browser.visit("old")
