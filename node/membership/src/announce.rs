@@ -92,6 +92,10 @@ pub(super) async fn try_register_local_node(
                     .filter(|node| node.replica != core.local_replica_id)
                     .map(|node| node.address),
             );
+            // A single node is its own leader, and was only slow.
+            if addresses.is_empty() {
+                return Err(error);
+            }
             let (replica, peer_state) =
                 join::try_join_once(&addresses, candidate, &core.peer_clients).await?;
             // The leader may have joined while this node was down. Confirming the peer's members lets this

@@ -30,6 +30,25 @@ async fn bootstrap_node_without_seeds_waits_only_on_first_start() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn single_node_announces_itself_despite_a_pause_at_any_step() {
+    let pause = Duration::from_secs(60);
+    let mut node = bootstrap_node_without_seeds(&Arc::default());
+    for steps_before_pause in 0..10 {
+        let zone = format!("zone-{steps_before_pause}");
+        node.local_node.zone.clone_from(&zone);
+        node.start().await.unwrap();
+        for _ in 0..steps_before_pause {
+            tokio::task::yield_now().await;
+        }
+        tokio::time::advance(pause).await;
+        let stopped = tokio::time::timeout(pause, node.membership().wait_for_fatal_error()).await;
+        assert!(stopped.is_err(), "after {steps_before_pause} steps: {stopped:?}");
+        assert_eq!(node.membership().current_membership().nodes[&ReplicaId(1)].zone, zone);
+        node.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn wiped_bootstrap_node_detects_cluster_when_members_contact_it() {
     let mut machines = start_cluster(3, 3).await;
     machines[0].stop().await;
