@@ -1,10 +1,10 @@
 use std::time::Duration;
 
-use sojourn_model::session::Partition;
+use sojourn_model::session::{Partition, ReplicaId};
 
 use crate::ReplicationConfig;
-use crate::core::LocalStorageView;
 use crate::core::harness::*;
+use crate::core::{Event, LocalStorageView};
 
 const ONE_MINUTE: Duration = Duration::from_secs(60);
 
@@ -68,6 +68,26 @@ fn mismatches_with_disconnected_peer_are_not_counted() {
     assert_eq!(differing(&net), 0);
     net.connect(1, 2);
     net.run_until("repaired", ONE_MINUTE * 10, all_digests_match);
+}
+
+#[test]
+fn queued_repair_from_a_disconnected_peer_blocks_no_later_repair() {
+    let config = ReplicationConfig { transfers_max: 1, ..ReplicationConfig::default() };
+    let mut net = TestCluster::new(7, &[2], &config);
+    net.connect_all();
+    net.write(1, 0, 30);
+    net.converge(ONE_MINUTE);
+    // Another partition's transfer occupies the only slot.
+    net.nodes.get_mut(&1).unwrap().core.source_peer_by_incoming_partition.insert(Partition(0), ReplicaId(2));
+    net.nodes.get_mut(&2).unwrap().engine.add_unlogged_change(Partition(1), 3);
+    net.run_until("the repair is queued", ONE_MINUTE, |net| {
+        net.nodes[&1].core.queued_transfer_sources.contains_key(&Partition(1))
+    });
+    net.disconnect(1, 2);
+    net.run_for(ONE_MINUTE);
+    net.handle_event(1, Event::TransferEnded { partition: Partition(0), brought: None });
+    net.connect(1, 2);
+    net.run_until("repaired", ONE_MINUTE, all_digests_match);
 }
 
 #[test]
