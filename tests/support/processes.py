@@ -36,8 +36,15 @@ def running(
             try:
                 process.wait(STOP_TIMEOUT_S)
             finally:
-                with suppress(ProcessLookupError):
-                    os.killpg(process.pid, signal.SIGKILL)
+                _kill_group(process)
+
+
+def _kill_group(leader: subprocess.Popen[str]) -> None:
+    # A PID is reused only once its group is empty. The new process may lead the group of another test's server.
+    if leader.returncode is not None and Path(f"/proc/{leader.pid}").exists():
+        return
+    with suppress(ProcessLookupError):
+        os.killpg(leader.pid, signal.SIGKILL)
 
 
 def run(*command: object, status: int | None = 0, stdin: str = "", timeout: float = 600, **options: Any) -> str:
