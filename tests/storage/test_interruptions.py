@@ -115,6 +115,8 @@ def test_node_recovers_from_a_fault_at_every_step(binaries, tmp_path, pytestconf
     shim = Shim(tmp_path / "faults")
     node.launcher = shim.launcher
     node.binaries = binaries
+    # Concurrent runs of pytest delete the directory of a failed test.
+    stack.callback(lambda: print(f"The log of the last step:\n{node.log.read_text()}"))
     for step in itertools.count(1, pytestconfig.option.stride):
         print(f"{phase}, {disk.name}: step {step}")
         shutil.copytree(tmp_path / "prepared", data)
