@@ -14,8 +14,9 @@ pub(crate) mod engine {
 
     use crate::engine::{
         AppliedEntries, ClockSkewCheckResult, CommitFeed, CommittedWrite, Engine, EngineConfig, EngineError,
-        ExecuteOptions, LogEntry, LogGap, LogPosition, LogRange, NamespaceUsage, PartitionDigest, Record,
-        RecordKeyReceiver, RejectedEntry, ReplicaBehindCausalToken, UnreadEntries, WritesInPeerRecords,
+        ExecuteOptions, LogEntry, LogGap, LogPosition, LogRange, LoggedWrite, NamespaceUsage,
+        PartitionDigest, Record, RecordKeyReceiver, RejectedEntry, ReplicaBehindCausalToken, UnreadEntries,
+        WritesInPeerRecords,
     };
     use crate::store::StoreError;
 
@@ -103,6 +104,18 @@ pub(crate) mod engine {
     }
 
     impl Engine {
+        /// Applies a Redis write ([`Command::WriteRedisKey`]) if that needs no waiting. Returns `None`, with nothing
+        /// changed, if the record is not cached or backpressure applies. The caller should then call
+        /// [`Self::prepare_redis_write`] and try again.
+        pub fn try_write_redis_key(
+            &self,
+            key: Key,
+            command: &Command,
+            options: &ExecuteOptions,
+        ) -> Result<Option<LoggedWrite>, EngineError> {
+            self.try_write_redis_key_under_lease(key, command, options, Duration::MAX)
+        }
+
         #[deprecated(note = "renamed to `apply_remote_entries`")]
         #[doc(hidden)]
         pub async fn apply(&self, entries: Vec<LogEntry>) -> Result<AppliedEntries, EngineError> {

@@ -21,19 +21,9 @@ pub struct LoggedWrite {
 }
 
 impl Engine {
-    /// Applies a Redis write ([`Command::WriteRedisKey`]) if that needs no waiting. Returns `None`, with nothing
-    /// changed, if the record is not cached or backpressure applies. The caller should then call
-    /// [`Self::prepare_redis_write`] and try again.
-    pub fn try_write_redis_key(
-        &self,
-        key: Key,
-        command: &Command,
-        options: &ExecuteOptions,
-    ) -> Result<Option<LoggedWrite>, EngineError> {
-        self.try_write_redis_key_under_lease(key, command, options, Duration::MAX)
-    }
-
-    /// Unstable. Like [`Self::try_write_redis_key`], but also returns `None` from the monotonic time `lease_expires_at`.
+    /// Unstable. Applies a Redis write ([`Command::WriteRedisKey`]) if that needs no waiting. Returns `None`, with nothing
+    /// changed, if the record is not cached, backpressure applies, or the monotonic time `lease_expires_at` has come.
+    /// The caller should then call [`Self::prepare_redis_write`] and try again.
     #[doc(hidden)]
     pub fn try_write_redis_key_under_lease(
         &self,
