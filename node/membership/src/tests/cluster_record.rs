@@ -100,6 +100,18 @@ async fn finalizing_changes_nothing_until_an_absent_member_is_removed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn finalizing_at_a_node_with_a_failed_disk_leaves_the_rollback_possible() {
+    let mut nodes = start_new_cluster(None).await;
+    stop_and_require(&mut nodes, |_| 12).await;
+    start_all(&mut nodes).await;
+    nodes[1].disk.set_failing(true);
+    let error = nodes[1].membership().finalize_upgrade().await.unwrap_err();
+    assert!(matches!(error, FinalizeError::Disk(_)), "{error}");
+    assert!(!is_finalized_within(&nodes[0], 5).await);
+    assert!(nodes.iter().all(|node| record(node) == ClusterRecord::default()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn interrupted_finalizing_waits_for_every_disk_and_then_finishes_by_itself() {
     let mut nodes = start_new_cluster(None).await;
     for reached in 1..NAMES.len() {
