@@ -3,13 +3,15 @@
 //! The nodes of a region serve only under the same layout. A node that the Raft leader cannot reach would
 //! otherwise stay excluded from its region after a rebalancing, and reject the links of nodes that have joined.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
+use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::membership::v1::MeetResponse;
+use tokio::sync::watch;
 
 use super::core::MembershipCore;
 use super::raft_types::RaftPeer;
@@ -52,29 +54,38 @@ impl MembershipCore {
         Some(response)
     }
 
-    /// A certificate does not prove membership, so only the known members can introduce `newcomer`.
-    async fn ask_members_about(&self, newcomer: ReplicaId) {
+    /// Waits until a peer is reported to be ahead, and returns the nodes to ask for their state.
+    async fn next_nodes_to_ask(&self, peer_ahead: &mut watch::Receiver<ReplicaId>) -> Option<Vec<Node>> {
+        tokio::time::sleep(REQUEST_INTERVAL_MIN).await;
+        peer_ahead.changed().await.ok()?;
+        let peer = *peer_ahead.borrow();
+        if let Some(node) = self.membership_watch.borrow().nodes.get(&peer) {
+            return Some(vec![node.clone()]);
+        }
         // Raft usually delivers the join meanwhile.
         tokio::time::sleep(REQUEST_INTERVAL_MIN).await;
-        let members = self.other_members();
-        let mut requests: FuturesUnordered<_> =
-            members.iter().map(|node| self.fetch_state_from(node)).collect();
-        while !self.newest_state().nodes.contains_key(&newcomer) && requests.next().await.is_some() {}
+        if self.newest_state().nodes.contains_key(&peer) || sojourn_model::injected_bug!(NewcomerStaysUnknown)
+        {
+            return Some(Vec::new());
+        }
+        // A certificate does not prove membership, so only the known members can introduce a newcomer.
+        Some(self.other_members())
     }
 }
 
-/// Fetches the state of each peer that is reported to be ahead.
+/// Fetches the state of each peer that is reported to be ahead. A member that does not respond has one request in
+/// flight, and delays no request to another.
 pub(super) async fn fetch_state_from_peers_ahead(core: Arc<MembershipCore>) {
-    let mut peer_ahead = core.peer_ahead.subscribe();
-    while peer_ahead.changed().await.is_ok() {
-        let peer = *peer_ahead.borrow();
-        let node = core.membership_watch.borrow().nodes.get(&peer).cloned();
-        match node {
-            Some(node) => drop(core.fetch_state_from(&node).await),
-            None if sojourn_model::injected_bug!(NewcomerStaysUnknown) => {}
-            None => core.ask_members_about(peer).await,
+    let core = &core;
+    let in_flight = &Mutex::new(BTreeSet::new());
+    let rounds = stream::unfold(core.peer_ahead.subscribe(), |mut peer_ahead| async move {
+        Some((core.next_nodes_to_ask(&mut peer_ahead).await?, peer_ahead))
+    });
+    let ask = |node: Node| async move {
+        if in_flight.lock().insert(node.replica) {
+            core.fetch_state_from(&node).await;
+            in_flight.lock().remove(&node.replica);
         }
-        tokio::time::sleep(REQUEST_INTERVAL_MIN).await;
-        peer_ahead.mark_unchanged();
-    }
+    };
+    rounds.flat_map(stream::iter).for_each_concurrent(None, ask).await;
 }

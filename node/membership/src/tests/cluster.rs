@@ -1,5 +1,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use sojourn_model::session::ReplicaId;
 use sojourn_storage::store::{Batch, Store, Tree};
@@ -251,8 +252,8 @@ async fn node_with_id_but_no_raft_state_rejoins_with_same_id() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn missed_state_is_fetched_from_a_peer_without_a_leader() {
-    let mut machines = start_cluster(3, 3).await;
+async fn missed_state_is_fetched_from_a_peer_while_the_leader_hangs() {
+    let machines = start_cluster(3, 3).await;
     let [leader, behind, ahead] = [0, 1, 2].map(|offset| (leader_index(&machines) + offset) % 3);
     machines[behind].network.block_inbound(&machines[behind].local_node.advertise);
     let replica = machines[ahead].membership().replica_id();
@@ -263,8 +264,10 @@ async fn missed_state_is_fetched_from_a_peer_without_a_leader() {
         .unwrap();
     let has_change = |view: &Membership| view.nodes[&replica].state != NodeState::Active;
     machines[ahead].wait_until("the change is committed", has_change).await;
-    machines[leader].stop().await;
-    assert!(!has_change(&machines[behind].membership().current_membership()));
-    machines[behind].membership().catch_up_with(replica);
-    machines[behind].wait_until("the change is fetched", has_change).await;
+    machines[leader].network.silent_addresses.lock().insert(machines[leader].local_node.advertise.clone());
+    for (peer, responds) in [(leader, false), (ahead, true)] {
+        machines[behind].membership().catch_up_with(machines[peer].membership().replica_id());
+        let fetched = machines[behind].wait_until("the change is fetched", has_change);
+        assert_eq!(tokio::time::timeout(Duration::from_millis(500), fetched).await.is_ok(), responds);
+    }
 }

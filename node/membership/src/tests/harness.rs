@@ -31,6 +31,8 @@ pub(super) struct TestNetwork {
     node_count: Mutex<u64>,
     /// The addresses whose inbound connections fail with a connection reset.
     blocked_addresses: Mutex<BTreeSet<String>>,
+    /// The addresses at which requests hang.
+    pub(super) silent_addresses: Mutex<BTreeSet<String>>,
 }
 
 impl TestNetwork {
@@ -66,6 +68,9 @@ impl AsyncRead for ServerStream {
     ) -> Poll<io::Result<()>> {
         if self.network.blocked_addresses.lock().contains(&self.server_address) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
+        if self.network.silent_addresses.lock().contains(&self.server_address) {
+            return Poll::Pending;
         }
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
