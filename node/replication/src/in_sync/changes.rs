@@ -160,7 +160,10 @@ impl InSyncMachine {
         if self.roster.is_majority(&healthy) {
             // A node that serves nothing must not keep out one that does, for example across a cut link.
             let idle = &self.roster.idle;
-            let serving = complaints.admit(&healthy - idle, &(&reachable - idle));
+            let mut candidates = &reachable - idle;
+            // The links of a returning node open one by one, so a missing one does not show a fault yet.
+            candidates.retain(|id| !self.has_just_returned(*id));
+            let serving = complaints.admit(&healthy - idle, &candidates);
             let preferred = complaints.admit(serving, &healthy);
             return Some(if self.roster.is_majority(&preferred) { preferred } else { healthy });
         }
@@ -251,6 +254,14 @@ impl InSyncMachine {
     /// Returns whether the node has responded on its open link, so that this node knows its set and its faults.
     fn has_responded(&self, id: ReplicaId) -> bool {
         self.neighbors.get(&id).is_none_or(|neighbor| neighbor.leases.has_responded())
+    }
+
+    /// A link that opened before this node's own admission shows only that this node was absent.
+    fn has_just_returned(&self, id: ReplicaId) -> bool {
+        self.neighbors.get(&id).is_some_and(|neighbor| {
+            self.own_suspicion.admitted_at < neighbor.link_changed_at
+                && self.now < neighbor.link_changed_at + self.connect_timeout
+        })
     }
 
     /// Returns whether every neighbor that is running has had the time to connect and respond.

@@ -34,7 +34,7 @@ pub(super) struct Suspicion {
     symptom_time: Duration,
     probation: Duration,
     probation_ends_at: Duration,
-    admitted_at: Duration,
+    pub(super) admitted_at: Duration,
 }
 
 impl Suspicion {

@@ -25,6 +25,14 @@ fn isolate(region: &mut Region, id: u16) {
     region.ids().for_each(|other| region.disconnect(id, other));
 }
 
+fn mark_idle(region: &mut Region, idle: u16) {
+    for id in region.ids() {
+        let mut roster = region.node(id).machine.roster.clone();
+        roster.idle.extend(nodes([idle]));
+        region.handle(id, Input::Roster(roster));
+    }
+}
+
 fn state(region: &Region, id: u16) -> InSyncState {
     region.node(id).machine.status().state()
 }
@@ -115,15 +123,47 @@ fn drained_end_of_a_cut_link_makes_way_for_the_evicted_end() {
     region.disconnect(2, 3);
     run(&mut region, 1_400);
     assert_eq!(region.readers(), [1, 2]);
-    for id in region.ids() {
-        let mut roster = region.node(id).machine.roster.clone();
-        roster.idle.insert(sojourn_model::session::ReplicaId(2));
-        region.handle(id, Input::Roster(roster));
-    }
+    mark_idle(&mut region, 2);
     for ms in [1_400, 6_000] {
         run(&mut region, ms);
         assert_eq!(region.readers(), [1, 3]);
     }
+    assert!(region.is_safe());
+}
+
+#[test]
+fn returning_node_displaces_an_idle_member_only_if_their_link_stays_down() {
+    for (does_link_open, readers) in [(true, vec![1, 2, 3]), (false, vec![1, 3])] {
+        let mut region = Region::new(3, false);
+        mark_idle(&mut region, 2);
+        isolate(&mut region, 3);
+        run(&mut region, 6_000);
+        region.connect(1, 3);
+        run(&mut region, 3_000);
+        assert_eq!(region.readers(), [1, 2]);
+        if does_link_open {
+            region.connect(2, 3);
+        }
+        run(&mut region, 2_400);
+        assert_eq!(region.readers(), readers);
+        assert!(region.is_safe());
+    }
+}
+
+#[test]
+fn restarted_third_node_prefers_the_serving_end_of_a_cut_link() {
+    let mut region = Region::new(3, false);
+    mark_idle(&mut region, 2);
+    isolate(&mut region, 3);
+    run(&mut region, 2_000);
+    region.disconnect(1, 2);
+    run(&mut region, 6_000);
+    region.restart(3);
+    mark_idle(&mut region, 2);
+    region.connect(1, 3);
+    region.connect(2, 3);
+    run(&mut region, 1_400);
+    assert_eq!(region.readers(), [1, 3]);
     assert!(region.is_safe());
 }
 
