@@ -462,6 +462,43 @@ fn only_a_serving_minority_excuses_a_network_partition() {
 }
 
 #[test]
+fn third_node_must_prevent_a_split_brain_unless_it_joins_during_one() {
+    enum Step {
+        Split,
+        Heal,
+        Join,
+        SplitAgain,
+    }
+    use Step::*;
+
+    let lost_increment_after = |node_count, steps: &[Step]| {
+        let split = Fault::Partition { left: vec![NodeId(0)], cut: NetworkPartitionMode::Drop };
+        let mut history = HistoryBuilder::new(KeyKind::Counter);
+        history.run = history.run.with_faults(&[split.clone(), split]).modify_plan(|plan| {
+            plan.shape.minority = MinorityPolicy::Stop;
+            plan.shape.regions[0].initial_node_count = node_count;
+        });
+        for step in steps {
+            let run = history.run.advance_ms(11_000);
+            match step {
+                Split => _ = run.start_fault(0),
+                Heal => _ = run.end_fault(0),
+                Join => run.record(RunEvent::NodeAdded { node: NodeId(9), region_index: 0 }).unwrap(),
+                SplitAgain => _ = run.start_fault(1),
+            }
+        }
+        history.run.advance_ms(11_000);
+        history.execute_concurrently(Increment, Integer(1), Integer(1));
+        history
+    };
+    lost_increment_after(2, &[Split, Join]).assert_passes();
+    lost_increment_after(2, &[Split, Join, SplitAgain, Heal]).assert_passes();
+    lost_increment_after(2, &[Join, Split]).assert_violates("I30");
+    lost_increment_after(2, &[Split, Join, Heal, SplitAgain]).assert_violates("I30");
+    lost_increment_after(3, &[Split, Join]).assert_violates("I30");
+}
+
+#[test]
 fn faults_that_leave_no_minority_excuse_nothing() {
     let node = NodeId(0);
     for fault in [

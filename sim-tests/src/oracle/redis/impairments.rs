@@ -176,6 +176,9 @@ impl RegionHistoryBuilder<'_> {
                     self.add(Impairment::ChangingMembership(node), span, RECONNECT_DELAY_US_MAX);
                     self.cut_links(span, |from, _| from == node);
                 }
+                if let Some(span) = self.two_node_split_from(at_us) {
+                    self.add(Impairment::ChangingMembership(node), span, RECONNECT_DELAY_US_MAX);
+                }
             }
             _ => {}
         }
@@ -184,16 +187,20 @@ impl RegionHistoryBuilder<'_> {
     /// Returns how long the region stays isolated from `from_us` on. The fault does not cover a node that is added
     /// then, so it joins, but its neighbors reject it until they reach the Raft leader again.
     fn isolation_from(&self, from_us: u64) -> Option<TimeSpan> {
-        let mut isolations = isolations(self.faults, self.index);
-        let first = isolations.find(|span| span.covers(from_us, from_us))?;
-        let until_us = isolations.fold(first.until_us, |until_us, span| {
-            if span.from_us <= until_us + RECONNECT_DELAY_US_MAX {
-                until_us.max(span.until_us)
-            } else {
-                until_us
-            }
-        });
-        Some(TimeSpan { from_us, until_us })
+        outage_from(isolations(self.faults, self.index), from_us)
+    }
+
+    /// Returns how long a network partition that has split a region of two nodes lasts from `from_us` on. One of them
+    /// is cut off from the Raft majority, so it cannot learn that the region has grown, and keeps serving alone.
+    fn two_node_split_from(&self, from_us: u64) -> Option<TimeSpan> {
+        let partitions = || self.faults.iter().filter(|it| matches!(it.fault, Fault::Partition { .. }));
+        partitions().find_map(|first| {
+            let began_us = first.span.from_us;
+            let [a, b] = self.region.members_throughout(began_us, began_us)[..] else { return None };
+            let splits = partitions().filter(|it| blocks_traffic(&it.fault, a, b)).map(|it| it.span);
+            let split = outage_from(splits, began_us)?;
+            split.covers(from_us, from_us).then_some(TimeSpan { from_us, ..split })
+        })
     }
 
     fn cut_links(&mut self, span: TimeSpan, is_blocked: impl Fn(NodeId, NodeId) -> bool) {
@@ -228,6 +235,16 @@ impl RegionHistoryBuilder<'_> {
     fn has_member(&self, node: NodeId) -> bool {
         self.region.members.iter().any(|(member, _)| *member == node)
     }
+}
+
+/// Joins the span that contains `from_us` with the later ones that leave no time to reconnect. `spans` must be ordered
+/// by their start.
+fn outage_from(mut spans: impl Iterator<Item = TimeSpan>, from_us: u64) -> Option<TimeSpan> {
+    let first = spans.find(|span| span.covers(from_us, from_us))?;
+    let until_us = spans.fold(first.until_us, |until_us, span| {
+        if span.from_us <= until_us + RECONNECT_DELAY_US_MAX { until_us.max(span.until_us) } else { until_us }
+    });
+    Some(TimeSpan { from_us, until_us })
 }
 
 /// Returns whether `fault` keeps `from` from reaching `to`, a node of the same region.
