@@ -65,7 +65,10 @@ impl InSyncMachine {
         let is_tied = |((behind, _), number): (&(ReplicaId, ReplicaId), &u64)| {
             *behind == self.me && *number >= self.set.number
         };
-        if self.is_member(self.me) && (has_writes_to_list || self.backlogs.missed.iter().any(is_tied)) {
+        // A majority outbids a minority's higher number, so the two would raise their numbers forever. A minority can
+        // leave the tie: it serves only where backlogs are ignored, and its next proposal gets a higher number.
+        let must_break_tie = self.has_majority() && self.backlogs.missed.iter().any(is_tied);
+        if self.is_member(self.me) && (has_writes_to_list || must_break_tie) {
             self.propose(self.set.members.clone());
         }
         if self.now < self.leased_until()

@@ -1,6 +1,7 @@
 //! Tests of the in-sync machine, on a model of a region with one partition.
 
 mod faults;
+mod healing;
 mod progress_model;
 mod region;
 mod safety_model;
