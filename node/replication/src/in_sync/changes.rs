@@ -50,11 +50,12 @@ impl InSyncMachine {
             neighbor.leases.reset_for_new_set(is_member, is_local_member);
             neighbor.suspicion.record_change(
                 was_member && was_local_member,
-                is_member && is_local_member,
+                is_local_member,
+                is_member,
                 self.now,
             );
         }
-        self.own_suspicion.record_change(was_local_member, is_local_member, self.now);
+        self.own_suspicion.record_change(was_local_member, is_local_member, is_local_member, self.now);
         if was_local_member && !is_local_member {
             self.failovers += 1;
         }
@@ -122,7 +123,11 @@ impl InSyncMachine {
             _ => self.now,
         };
         let evicted = &self.known_members() - &members;
-        let wait = evicted.iter().map(|id| self.eviction_wait(*id, &complaints)).max().unwrap_or_default();
+        let wait = evicted
+            .iter()
+            .map(|id| self.eviction_wait(*id, &complaints))
+            .max()
+            .unwrap_or_else(|| self.admission_wait(&members));
         // A node that gets no timely responses has outdated reports, and is probably the faulty one.
         let is_informed = match evicted.is_empty() {
             true => members.iter().all(|id| self.has_responded(*id)),
@@ -189,6 +194,14 @@ impl InSyncMachine {
             return Some(enlarged);
         }
         (may_be_minority && connected.contains(&self.me)).then_some(connected)
+    }
+
+    /// A node to which nobody responds in time waits, because a set of better informed nodes may be on its way.
+    fn admission_wait(&self, members: &Nodes) -> Duration {
+        match members.len() > 1 && self.responsive_nodes().len() == 1 {
+            true => CORROBORATION_WAIT,
+            false => Duration::ZERO,
+        }
     }
 
     fn eviction_wait(&self, id: ReplicaId, complaints: &Complaints) -> Duration {

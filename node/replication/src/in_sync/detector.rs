@@ -23,7 +23,7 @@ const SLOW_FACTOR: u32 = 3;
 const PROCESS_PAUSE_MIN: Duration = Duration::from_millis(200);
 const PROBATION_MIN: Duration = Duration::from_millis(500);
 const PROBATION_MAX: Duration = Duration::from_secs(8);
-/// An eviction within this time after an admission doubles the probation period.
+/// An eviction within this time after the same node's admission doubles the probation period.
 const RELAPSE_PERIOD: Duration = Duration::from_secs(10);
 
 /// What this node has observed about one node.
@@ -35,6 +35,8 @@ pub(super) struct Suspicion {
     probation: Duration,
     probation_ends_at: Duration,
     pub(super) admitted_at: Duration,
+    /// Whether the last eviction removed the observer.
+    was_observer_evicted: bool,
 }
 
 impl Suspicion {
@@ -72,13 +74,24 @@ impl Suspicion {
         }
     }
 
-    /// Records whether the observer and the observed node were both members before a change, and are now.
-    pub(super) fn record_change(&mut self, were_members: bool, are_members: bool, now: Duration) {
+    /// Records whether the observer and the observed node were both members before a change, and which of them are now.
+    pub(super) fn record_change(
+        &mut self,
+        were_members: bool,
+        is_observer_member: bool,
+        is_observed_member: bool,
+        now: Duration,
+    ) {
+        let are_members = is_observer_member && is_observed_member;
         if !were_members && are_members {
             self.symptom_time = Duration::ZERO;
             self.admitted_at = now;
         } else if were_members && !are_members {
-            self.probation = match now < self.admitted_at + RELAPSE_PERIOD {
+            // A brief fault can get the healthy end of a link evicted, which must not pay for the other end's history.
+            let is_observer_evicted = !is_observer_member;
+            let is_same_node =
+                std::mem::replace(&mut self.was_observer_evicted, is_observer_evicted) == is_observer_evicted;
+            self.probation = match is_same_node && now < self.admitted_at + RELAPSE_PERIOD {
                 // These symptoms did not cause the eviction.
                 _ if self.symptom_time < NEIGHBOR_TIMEOUT / 2 => Duration::ZERO,
                 true => (2 * self.probation).clamp(PROBATION_MIN, PROBATION_MAX),

@@ -206,6 +206,41 @@ fn flapping_node_stays_out() {
 }
 
 #[test]
+fn node_does_not_inherit_the_probation_of_a_neighbor() {
+    let mut region = Region::new(3, false);
+    for _ in 0..2 {
+        run_with_delays(&mut region, 1_500, |from, _| u64::from(from == 1) * 350);
+        run(&mut region, 1_500);
+    }
+    assert_eq!(region.readers(), [1, 2, 3]);
+    region.disconnect(1, 2);
+    run(&mut region, 1_400);
+    assert_eq!(region.readers(), [1, 3]);
+    region.connect(1, 2);
+    run(&mut region, 700);
+    assert_eq!(region.readers(), [1, 2, 3]);
+}
+
+#[test]
+fn slow_node_does_not_choose_the_first_set_after_a_restart_of_all() {
+    let delay_ms = |from, to| u64::from([from, to].contains(&3)) * 400;
+    let mut region = Region::new(3, false);
+    for id in region.ids() {
+        region.restart(id);
+        region.handle(id, Input::LocalFault(Some(NodeFault::OutOfSync)));
+    }
+    region.connect_all();
+    run_with_delays(&mut region, 2_000, delay_ms);
+    region.ids().for_each(|id| region.handle(id, Input::LocalFault(None)));
+    run_with_delays(&mut region, 100, delay_ms);
+    for _ in 0..30 {
+        run_with_delays(&mut region, 100, delay_ms);
+        assert_eq!(region.readers(), [1, 2]);
+        assert_ne!(state(&region, 3), InSyncState::Member);
+    }
+}
+
+#[test]
 fn minority_serves_only_until_it_learns_of_the_majority() {
     let mut region = Region::new(3, true);
     isolate(&mut region, 1);
