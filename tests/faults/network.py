@@ -93,6 +93,13 @@ def inbound_blocked(host: Host, peers: Sequence[Host]) -> Iterator[None]:
 
 
 @contextmanager
+def inbound_connections_cut(host: Host, peers: Sequence[Host]) -> Iterator[None]:
+    """Like `inbound_blocked`, but what the host sends on the connections that it has accepted is lost too."""
+    with _rules("dropped", [_match(peer, field, host) for peer in peers for field in ("dport", "sport")], "drop"):
+        yield
+
+
+@contextmanager
 def delayed(host: Host, peers: Sequence[Host], seconds: float) -> Iterator[None]:
     """Delays the packets that the host sends. They pass through a TUN device, because some kernels lack netem."""
     in_flight: deque[tuple[float, bytes]] = deque()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sojourn_base::status::{Failure, UNREACHABLE_REGIONS_METADATA_KEY};
-use sojourn_model::session::{Key, SessionValidity, SessionView};
+use sojourn_model::session::{Key, SessionIdStatus, SessionValidity, SessionView};
 use sojourn_model::step::SessionCommandError;
 use sojourn_replication::{
     Consistency, LookupMiss, UnconfirmedSessionRejection, check_if_rejection_may_be_outdated,
@@ -67,6 +67,26 @@ impl RequestCoordinator {
                 Err(Failure::not_found().with_metadata(UNREACHABLE_REGIONS_METADATA_KEY, regions.join(",")))
             }
             lookup => Ok(lookup?),
+        }
+    }
+
+    /// Checks another replica's report that a session does not exist. That replica may have been unable to query this one.
+    ///
+    /// # Errors
+    /// Returns `NOT_YET` if this replica has a live copy. It is behind and may have missed a logout, so it cannot serve it.
+    pub(crate) async fn confirm_forwarded_miss(&self, target: RequestedSession) -> Result<(), Failure> {
+        let Ok(Some(record)) = self.engine.read(target.key).await else { return Ok(()) };
+        let now_ms = self.env.clock.wall_ms();
+        let is_live = SessionView::open(&record.state, &self.decode_limits).is_ok_and(|view| {
+            view.liveness(now_ms) == SessionValidity::Live
+                && matches!(
+                    view.check_id(&target.shown, now_ms),
+                    SessionIdStatus::Current | SessionIdStatus::Alias
+                )
+        });
+        match is_live {
+            true => Err(LookupMiss::Unasked(vec![self.router.local_region().to_owned()]).into()),
+            false => Ok(()),
         }
     }
 

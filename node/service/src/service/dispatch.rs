@@ -107,6 +107,19 @@ impl SessionRequestService {
                             if failure.metadata_value("applied").is_some() { failure } else { not_ready }
                         })?;
                 }
+                // A logout of an unknown session has left a tombstone, which ends this node's copy too.
+                Err(failure)
+                    if failure.reason() == Reason::SessionNotFound
+                        && !matches!(
+                            operation,
+                            SessionOperation::Create(_) | SessionOperation::Revoke(_)
+                        ) =>
+                {
+                    for target in self.list_storage_keys_to_try(namespace, session_id).await? {
+                        self.coordinator.confirm_forwarded_miss(target).await?;
+                    }
+                    return Err(failure);
+                }
                 response => return response,
             }
         }
