@@ -27,7 +27,11 @@ impl Invariant for MembershipAgreementInvariant {
             RunEvent::NodeStateSampled { node, sample } => {
                 self.check_reported_membership(*node, sample.membership_epoch_and_hash)
             }
-            RunEvent::NodeStateChanged { node, state: NodeState::Down | NodeState::Exited } => {
+            // The simulator ends the process of a removed node, if that has not exited by itself.
+            RunEvent::NodeStateChanged {
+                node,
+                state: NodeState::Down | NodeState::Exited | NodeState::Removed,
+            } => {
                 self.membership_epoch_by_node.remove(node);
                 Ok(())
             }
@@ -85,5 +89,7 @@ mod tests {
         report_membership(&mut run, NODES[0], (4, 8)).unwrap();
         run.crash_and_restart(NODES[0], DiskLoss::UnsyncedWrites);
         assert_eq!(report_membership(&mut run, NODES[0], (3, 7)), Ok(()));
+        run.set_node_state(NODES[0], NodeState::Removed);
+        assert_eq!(report_membership(&mut run, NODES[0], (2, 6)), Ok(()));
     }
 }

@@ -607,3 +607,33 @@ fn only_the_bad_node_becomes_unready() {
     sampled(NodeId(0), NodeState::Up, 2_100).assert_passes();
     sampled(NodeId(0), NodeState::Unready, 2_100).assert_violates("G7");
 }
+
+#[test]
+fn slow_node_may_stay_ready_only_while_it_returns_from_serving_alone() {
+    let node = NodeId(1);
+    let ready_after = |minority, cut: &Fault, ms| {
+        let mut history = string_key_history();
+        let faults = [Fault::SlowLink { node, by_ms: 600 }, cut.clone()];
+        history.run = history.run.with_faults(&faults).modify_plan(|plan| {
+            plan.level = SimulationDetailLevel::FullStack;
+            plan.shape.minority = minority;
+        });
+        history
+            .run
+            .start_fault(0)
+            .observe_fault(0)
+            .start_fault(1)
+            .advance_ms(5_000)
+            .end_fault(1)
+            .advance_ms(ms);
+        let event = RunEvent::NodeStateSampled { node, sample: NodeSample::default() };
+        history.run.set_node_state(node, NodeState::Up).record(event).unwrap();
+        history
+    };
+    let isolation = Fault::Partition { left: vec![node], cut: NetworkPartitionMode::Drop };
+    ready_after(MinorityPolicy::Serve, &isolation, 4_000).assert_passes();
+    ready_after(MinorityPolicy::Serve, &isolation, 11_000).assert_violates("G7");
+    ready_after(MinorityPolicy::Stop, &isolation, 4_000).assert_violates("G7");
+    ready_after(MinorityPolicy::Serve, &Fault::OneWay { from: node, to: NodeId(0) }, 4_000)
+        .assert_violates("G7");
+}

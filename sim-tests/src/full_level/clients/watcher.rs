@@ -24,6 +24,7 @@ pub(super) async fn run_feed_client(context: ClientContext) {
         context,
         sessions_by_key: BTreeMap::new(),
         sessions_with_early_revoke_event: BTreeSet::new(),
+        creations: BTreeSet::new(),
     };
     let mut watch = open_feed(call, WatchCursor::default()).await;
     consumer.context.shared_state.progress.lock().connected_feed_client_count += 1;
@@ -46,18 +47,28 @@ struct FeedConsumer {
     /// The keys of sessions whose revocation event arrived before their creation event. This can happen
     /// because the feed does not order writes from different nodes.
     sessions_with_early_revoke_event: BTreeSet<[u8; 16]>,
+    /// The simulated session, partition, replica and time of each creation event.
+    creations: BTreeSet<(SessionId, u32, u32, Option<u64>)>,
 }
 
 impl FeedConsumer {
     fn record_event(&mut self, event: &WatchEvent) {
         let events = match &event.kind {
             WatchKind::Created(changed) => {
+                let is_new_key = !self.sessions_by_key.contains_key(&event.key);
                 self.register_session(event.key, changed);
+                // A retried `Create` can create a second session that differs only in its key. Recorded events have
+                // no key, so it would look like a repeated event.
+                let is_second_session = is_new_key
+                    && self.sessions_by_key.get(&event.key).is_some_and(|session| {
+                        !self.creations.insert((*session, event.partition, event.replica_id, event.at_ms))
+                    });
                 let revocation = self
                     .sessions_with_early_revoke_event
                     .take(&event.key)
                     .and_then(|key| self.build_or_defer_revocation_event(key));
-                extract_attribute_write_events(event, changed).into_iter().chain(revocation).collect()
+                let writes = extract_attribute_write_events(event, changed).into_iter();
+                writes.filter(|_| !is_second_session).chain(revocation).collect()
             }
             WatchKind::Changed(changed) => extract_attribute_write_events(event, changed),
             WatchKind::Revoked { .. } => {

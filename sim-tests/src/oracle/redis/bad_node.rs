@@ -54,8 +54,24 @@ impl ClusterHealthHistory {
             injected.span.covers(from_us, until_us)
                 && injected.first_effect_us.is_some_and(|effect_us| effect_us + FAILOVER_US_MAX <= from_us)
                 && self.is_intolerable(injected, node)
+                && !(matches!(injected.fault, Fault::SlowLink { .. })
+                    && self.may_serve_alone(node, from_us, until_us))
         };
         self.faults.iter().find(forbids_readiness).map(|injected| injected.fault.class())
+    }
+
+    /// Exception 5: an isolated node that may serve does so until it has reconnected, which takes several round trips.
+    fn may_serve_alone(&self, node: NodeId, from_us: u64, until_us: u64) -> bool {
+        let Some(region) = self.region_of(node) else { return false };
+        let is_cut_from = |other: NodeId| {
+            let link = Impairment::CutLink(node.min(other), node.max(other));
+            region.impairments_during(from_us, until_us).any(|(impairment, _)| *impairment == link)
+        };
+        self.shape.minority == MinorityPolicy::Serve
+            && region
+                .members_throughout(from_us, until_us)
+                .into_iter()
+                .all(|other| other == node || is_cut_from(other))
     }
 
     /// Returns the nodes that could each explain all impairments in the region of `node`: one node, or both ends of
