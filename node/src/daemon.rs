@@ -23,6 +23,7 @@ use crate::check::Permissions;
 use crate::file_permissions::{self, PermissionsError};
 use crate::http_server::OperationsTls;
 use crate::memory_budget::MemoryBudget;
+use crate::probes::SharedVerdict;
 use crate::recover::recover_stopped_node;
 use crate::recovery_request::{RecoveryRequestError, RecoveryRequests};
 use crate::run::{DaemonResources, ProcessContext, run_with_resources};
@@ -245,11 +246,13 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
         notifier.extend_join_timeout(&mut config);
         let address = config.api.health_listen.clone();
         let connections_max = config.api.http_connections_max;
-        let routes = build_operations_http_router(&config, &process, &env)?;
+        let verdict = SharedVerdict::default();
+        let routes = build_operations_http_router(&config, &process, verdict.clone(), &env)?;
         let spawn = env.spawn.clone();
         let resources = DaemonResources {
             memory_budget: Some(memory_budget),
             operations_certificate: tls.as_ref().map(|tls| tls.certificate.clone()),
+            verdict,
         };
         let run_node = async {
             let run = run_with_resources(&process, resources, config, env, store.clone(), shutdown.clone());
@@ -289,6 +292,7 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
 fn build_operations_http_router(
     config: &Settings,
     process: &ProcessContext,
+    verdict: SharedVerdict,
     env: &Environment,
 ) -> Result<axum::Router, RunError> {
     let metrics_login = config.api.metrics_need_login.then(|| process.token_endpoints.clone());
@@ -299,6 +303,7 @@ fn build_operations_http_router(
     let console_hosts = local_hosts.chain(config.api.console_hosts.clone()).collect();
     Ok(probes::probe_routes(
         process.serving.clone(),
+        verdict,
         process.metrics.clone(),
         metrics_login,
         tokens,
@@ -341,7 +346,7 @@ async fn open_store_or_stop(
     let serve_probes = async {
         // The regular start of the port reports these errors.
         if !config.api.health_listen.is_empty()
-            && let Ok(routes) = build_operations_http_router(config, process, env)
+            && let Ok(routes) = build_operations_http_router(config, process, SharedVerdict::default(), env)
         {
             let _ = http_server::serve_http(
                 &config.api.health_listen,

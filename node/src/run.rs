@@ -36,6 +36,7 @@ use tonic::service::Routes;
 use crate::admission::GrpcAdmissionControl;
 use crate::console::{Console, ConsoleDependencies};
 use crate::memory_budget::MemoryBudget;
+use crate::probes::SharedVerdict;
 use crate::readiness::apply_verdicts;
 use crate::reload::{CredentialReloader, WatchedFileHashes};
 pub use crate::run_error::RunError;
@@ -77,6 +78,7 @@ pub(crate) struct DaemonResources {
     pub(crate) memory_budget: Option<MemoryBudget>,
     /// The certificate of the operations port, which the node reloads.
     pub(crate) operations_certificate: Option<Arc<ServerCertificate>>,
+    pub(crate) verdict: SharedVerdict,
 }
 
 /// Runs a node until `shutdown` completes or a fatal error occurs, and shares its readiness, metrics and
@@ -93,7 +95,7 @@ pub(crate) struct DaemonResources {
 /// Returns the error that prevented the node from starting, or that stopped it.
 pub(crate) async fn run_with_resources(
     process: &ProcessContext,
-    DaemonResources { memory_budget, operations_certificate }: DaemonResources,
+    DaemonResources { memory_budget, operations_certificate, verdict }: DaemonResources,
     config: Settings,
     env: Environment,
     store: Arc<dyn Store>,
@@ -176,6 +178,7 @@ pub(crate) async fn run_with_resources(
         );
     }
     // Each process runs only one node, so these cells are still empty.
+    let _ = verdict.set(node.grpc_api.watch_verdict());
     let _ = process.metrics.set(node.grpc_api.metrics());
     let _ = process.token_endpoints.set(node.grpc_api.token_endpoints(token_clients.clone()));
     let console = Console::new(ConsoleDependencies {
