@@ -191,7 +191,7 @@ impl RegionHistoryBuilder<'_> {
     }
 
     /// Returns how long a network partition that has split a region of two nodes lasts from `from_us` on. One of them
-    /// is cut off from the Raft majority, so it cannot learn that the region has grown, and keeps serving alone.
+    /// cannot reach the Raft majority, so it cannot learn that the region has grown, and keeps serving alone.
     fn two_node_split_from(&self, from_us: u64) -> Option<TimeSpan> {
         let partitions = || self.faults.iter().filter(|it| matches!(it.fault, Fault::Partition { .. }));
         partitions().find_map(|first| {
