@@ -14,7 +14,9 @@ use sojourn_base::security::ClusterKey;
 use sojourn_base::telemetry::{LoggingHandle, available_cpu_cores};
 use sojourn_config::internal::Settings;
 use sojourn_model::tokens::TokenIssuer;
-use sojourn_storage::store::{EncryptedStore, SledStore, Store, check_and_upgrade_format_version};
+use sojourn_storage::store::{
+    EncryptedStore, SledStore, Store, StoreError, check_and_upgrade_format_version,
+};
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -213,8 +215,12 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
             ..ProcessContext::default()
         };
         let stop_signal = shutdown_signal()?;
-        let disk_recovered =
-            disk_watch::wait_for_disk_recovery(process.disk_failed.clone(), config.node.data_dir.clone());
+        let engine = disk_watch::SharedEngine::default();
+        let disk_recovered = disk_watch::wait_for_disk_recovery(
+            process.disk_failed.clone(),
+            engine.clone(),
+            config.node.data_dir.clone(),
+        );
         let recovery_requested = CancellationToken::new();
         let shutdown = async {
             tokio::select! {
@@ -253,6 +259,7 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
             memory_budget: Some(memory_budget),
             operations_certificate: tls.as_ref().map(|tls| tls.certificate.clone()),
             verdict,
+            engine,
         };
         let run_node = async {
             let run = run_with_resources(&process, resources, config, env, store.clone(), shutdown.clone());
@@ -332,15 +339,15 @@ async fn open_store_or_stop(
             let inputs = (config.clone(), env.clone());
             let opened =
                 tokio::task::spawn_blocking(move || open_encrypted_store(&inputs.0, &inputs.1)).await;
-            match opened.map_err(|error| RunError::Runtime(error.to_string()))? {
-                Err(RunError::Store(error))
-                    if error.is_disk_failure() && disk_watch::is_disk_full(&config.node.data_dir).await =>
-                {
-                    tracing::error!("the disk is full; the node will start when there is free space");
-                    disk_watch::wait_until_writable(&config.node.data_dir).await;
-                }
-                opened => return opened,
+            let opened = opened.map_err(|error| RunError::Runtime(error.to_string()))?;
+            if !matches!(opened, Err(RunError::Store(StoreError::Io { .. } | StoreError::Corrupt { .. }))) {
+                return opened;
             }
+            let Some(fault) = disk_watch::find_temporary_fault(&config.node.data_dir).await else {
+                return opened;
+            };
+            tracing::error!("{fault}");
+            disk_watch::wait_until_writable(&config.node.data_dir).await;
         }
     };
     let serve_probes = async {

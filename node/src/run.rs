@@ -35,6 +35,7 @@ use tonic::service::Routes;
 
 use crate::admission::GrpcAdmissionControl;
 use crate::console::{Console, ConsoleDependencies};
+use crate::disk_watch::SharedEngine;
 use crate::memory_budget::MemoryBudget;
 use crate::probes::SharedVerdict;
 use crate::readiness::apply_verdicts;
@@ -79,6 +80,7 @@ pub(crate) struct DaemonResources {
     /// The certificate of the operations port, which the node reloads.
     pub(crate) operations_certificate: Option<Arc<ServerCertificate>>,
     pub(crate) verdict: SharedVerdict,
+    pub(crate) engine: SharedEngine,
 }
 
 /// Runs a node until `shutdown` completes or a fatal error occurs, and shares its readiness, metrics and
@@ -95,7 +97,7 @@ pub(crate) struct DaemonResources {
 /// Returns the error that prevented the node from starting, or that stopped it.
 pub(crate) async fn run_with_resources(
     process: &ProcessContext,
-    DaemonResources { memory_budget, operations_certificate, verdict }: DaemonResources,
+    DaemonResources { memory_budget, operations_certificate, verdict, engine }: DaemonResources,
     config: Settings,
     env: Environment,
     store: Arc<dyn Store>,
@@ -178,6 +180,7 @@ pub(crate) async fn run_with_resources(
         );
     }
     // Each process runs only one node, so these cells are still empty.
+    let _ = engine.set(node.engine.clone());
     let _ = verdict.set(node.grpc_api.watch_verdict());
     let _ = process.metrics.set(node.grpc_api.metrics());
     let _ = process.token_endpoints.set(node.grpc_api.token_endpoints(token_clients.clone()));

@@ -58,6 +58,16 @@ impl Engine {
         self.shared.run_checkpoint().await
     }
 
+    /// Unstable. Syncs every write that was accepted before a disk failure. No other node may have them, so a node must
+    /// not restart itself until this succeeds.
+    ///
+    /// # Errors
+    /// The disk has not recovered yet.
+    #[doc(hidden)]
+    pub async fn save_log(&self) -> Result<(), EngineError> {
+        self.shared.save_log().await
+    }
+
     /// Runs a final checkpoint and stops the workers. Later writes fail with a not-ready error.
     pub async fn shutdown(&self) {
         let shared = &self.shared;
@@ -68,12 +78,19 @@ impl Engine {
             );
         }
         shared.log.mark_failed("the storage engine has shut down");
+        if let Err(error) = self.save_log().await {
+            sojourn_base::error!(%error, "cannot save the latest writes");
+        }
         shared.stop_token.cancel();
         shared.wake_all_checkpoint_waiters();
     }
 }
 
 impl EngineShared {
+    async fn save_log(self: &Arc<Self>) -> Result<(), EngineError> {
+        self.run_store_operation(|shared| shared.log.save(&*shared.store)).await
+    }
+
     pub(super) fn spawn_worker(&self, name: &'static str, worker: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop_token.clone();
         self.env.spawn.spawn(
@@ -96,44 +113,20 @@ async fn run_log_writer(shared: Arc<EngineShared>) {
             () = shared.log.wait_for_writer_wakeup() => false,
         };
         if let Err(error) = shared.store.check_health() {
-            // An error means that the engine has stopped.
-            let _ =
-                shared.run_blocking(move |shared| shared.log.fail_and_flush(&*shared.store, &error)).await;
+            shared.log.mark_failed(&error.to_string());
+        }
+        if shared.log.check_health().is_err() {
+            // Only the database may have failed. Otherwise, the node tries again before it restarts.
+            let _ = shared.save_log().await;
             return;
         }
         let Some(work) = shared.log.take_next_disk_write_job(is_tick) else { continue };
+        // There is no timeout. A stalled disk still completes its writes, and a restart would discard the later ones.
         let write = shared.run_blocking(move |shared| shared.log.run_write_job(&*shared.store, &work));
-        let write = shared.time_log_write(write);
-        match with_pause_tolerant_timeout(write, Duration::from_millis(shared.config.disk_timeout_ms)).await {
-            Some(Ok(())) => {}
-            Some(Err(_)) => {
-                shared.log.mark_failed("the log writer was stopped");
-                return;
-            }
-            None => {
-                let timeout_ms = shared.config.disk_timeout_ms;
-                shared.log.mark_failed(&format!("a disk write has not completed after {timeout_ms} ms"));
-                return;
-            }
+        if shared.time_log_write(write).await.is_err() {
+            return shared.log.mark_failed("the log writer was stopped");
         }
     }
-}
-
-/// Awaits `work`, and returns `None` if it takes longer than `timeout`.
-///
-/// The timeout is split into several short sleeps. If the whole machine is paused, only the current sleep
-/// expires, so the pause is not mistaken for a disk failure.
-async fn with_pause_tolerant_timeout<T>(work: impl Future<Output = T>, timeout: Duration) -> Option<T> {
-    const TIMEOUT_SLICE_COUNT: u32 = 10;
-    tokio::pin!(work);
-    for _ in 0..TIMEOUT_SLICE_COUNT {
-        tokio::select! {
-            biased;
-            done = &mut work => return Some(done),
-            () = tokio::time::sleep(timeout / TIMEOUT_SLICE_COUNT) => {}
-        }
-    }
-    None
 }
 
 async fn run_checkpoint_loop(shared: Arc<EngineShared>) {
@@ -200,17 +193,5 @@ async fn run_sweep_loop(shared: Arc<EngineShared>) {
         if let Err(error) = shared.sweep_expired_records(partition, began_ms).await {
             sojourn_base::debug!(%error, partition = partition.0, "cannot sweep a partition");
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn work_that_never_completes_times_out() {
-        let second = Duration::from_secs(1);
-        assert_eq!(with_pause_tolerant_timeout(tokio::time::sleep(second / 2), second).await, Some(()));
-        assert_eq!(with_pause_tolerant_timeout(std::future::pending::<()>(), second).await, None);
     }
 }

@@ -1,7 +1,7 @@
 //! File I/O helpers that the store implementations share.
 
 use std::fs::{self, File};
-use std::io::{ErrorKind, IoSlice, Write};
+use std::io::{ErrorKind, Write};
 use std::path::Path;
 
 use super::StoreError;
@@ -57,60 +57,4 @@ pub(super) fn list_file_names(path: &Path) -> Result<Vec<String>, StoreError> {
         entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
     });
     Ok(if_present(names, "listing a directory", path)?.unwrap_or_default())
-}
-
-/// Writes all of `parts` to `out`. This replaces `Write::write_all_vectored`, which is not in stable Rust.
-pub(super) fn write_all_vectored(mut out: impl Write, mut parts: &mut [IoSlice<'_>]) -> std::io::Result<()> {
-    // Skip leading empty slices. Otherwise, a write of zero bytes would be mistaken for a full file.
-    IoSlice::advance_slices(&mut parts, 0);
-    while !parts.is_empty() {
-        match out.write_vectored(parts) {
-            Ok(0) => return Err(ErrorKind::WriteZero.into()),
-            Ok(bytes) => IoSlice::advance_slices(&mut parts, bytes),
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    /// A writer that accepts a scripted number of bytes per call. A step of 0 returns `Interrupted` instead.
-    struct ShortWriter<Steps>(Vec<u8>, Steps);
-
-    impl<Steps: Iterator<Item = usize>> Write for ShortWriter<Steps> {
-        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-            match self.1.next().unwrap_or(usize::MAX) {
-                0 => Err(ErrorKind::Interrupted.into()),
-                step => self.0.write(&bytes[..step.min(bytes.len())]),
-            }
-        }
-
-        fn flush(&mut self) -> std::io::Result<()> {
-            Ok(())
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn writes_all_parts_despite_short_writes(
-            parts in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..6), 0..6),
-            steps in prop::collection::vec(0..4_usize, 0..20),
-        ) {
-            let mut out = ShortWriter(Vec::new(), steps.into_iter());
-            write_all_vectored(&mut out, &mut Vec::from_iter(parts.iter().map(|part| IoSlice::new(part)))).unwrap();
-            prop_assert_eq!(out.0, parts.concat());
-        }
-    }
-
-    #[test]
-    fn full_destination_returns_write_zero() {
-        let written = write_all_vectored(&mut [0; 2][..], &mut [IoSlice::new(b"abc")]);
-        assert_eq!(written.unwrap_err().kind(), ErrorKind::WriteZero);
-    }
 }

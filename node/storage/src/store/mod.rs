@@ -4,6 +4,7 @@
 mod config;
 mod encryption;
 mod error;
+pub(crate) mod faulty_disk;
 mod files;
 pub(crate) mod format;
 pub(crate) mod incremental;

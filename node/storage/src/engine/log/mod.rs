@@ -32,6 +32,9 @@ use crate::store::{Store, StoreError, Tree};
 /// each time.
 const QUEUED_BLOCKS_TO_WAKE_WRITER: usize = 4;
 
+/// The limit on unwritten entries divided by this value is a reserve above it, for logouts and their replication.
+const BUFFER_RESERVE_DIVISOR: usize = 2;
+
 /// How far the log writer has written and synced the log. Callers watch this to learn when their entries are
 /// on disk.
 #[derive(Debug, Clone, Default)]
@@ -168,8 +171,8 @@ impl ReplicationLog {
     }
 
     /// Applies backpressure by waiting until the size of the unwritten entries is below its limit.
-    pub(super) async fn wait_for_buffer_capacity(&self) -> Result<(), EngineError> {
-        if self.has_buffer_capacity() {
+    pub(super) async fn wait_for_buffer_capacity(&self, may_use_reserve: bool) -> Result<(), EngineError> {
+        if self.has_buffer_capacity(may_use_reserve) {
             return Ok(());
         }
         let mut progress = self.writer_progress.subscribe();
@@ -179,7 +182,7 @@ impl ReplicationLog {
             if let Some(failed) = &progress.borrow_and_update().failure_reason {
                 return Err(EngineError::not_ready(failed.as_ref()));
             }
-            if self.has_buffer_capacity() {
+            if self.has_buffer_capacity(may_use_reserve) {
                 return Ok(());
             }
             self.writer_wakeup.notify_one();
@@ -190,9 +193,10 @@ impl ReplicationLog {
     }
 
     /// Returns whether the log has not failed and the size of its unwritten entries is below the limit.
-    pub(super) fn has_buffer_capacity(&self) -> bool {
+    pub(super) fn has_buffer_capacity(&self, may_use_reserve: bool) -> bool {
         let log_state = self.state.lock();
-        !log_state.has_failed && log_state.unwritten_bytes < self.unwritten_bytes_max
+        let reserve = if may_use_reserve { self.unwritten_bytes_max / BUFFER_RESERVE_DIVISOR } else { 0 };
+        !log_state.has_failed && log_state.unwritten_bytes < self.unwritten_bytes_max.saturating_add(reserve)
     }
 
     /// Waits until `block` is synced to disk.
@@ -251,8 +255,8 @@ impl ReplicationLog {
         self.writer_wakeup.notified().await;
     }
 
-    /// Marks the log as failed, which permanently rejects all further writes. The log cannot recover, because
-    /// the disk's contents are unknown after a failed write or sync.
+    /// Marks the log as failed, which permanently rejects all further writes. [`Self::save`] can still
+    /// store the earlier ones.
     pub(super) fn mark_failed(&self, detail: &str) {
         self.state.lock().has_failed = true;
         self.writer_progress.send_modify(|progress| {

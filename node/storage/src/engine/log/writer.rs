@@ -12,6 +12,8 @@ const BLOCK_DELETES_PER_BATCH_MAX: usize = 64;
 /// The blocks for the log writer to write next, and whether to sync afterward.
 pub(in crate::engine) struct LogWriteJob {
     blocks: Vec<Arc<LogBlock>>,
+    /// The number of the first block that the job does not cover.
+    end: u64,
     should_sync: bool,
 }
 
@@ -23,12 +25,10 @@ impl ReplicationLog {
         if blocks.has_failed { None } else { self.take_job(&mut blocks, flush_all) }
     }
 
-    /// Rejects further writes after a failure of the database, and saves those that were already acknowledged. Blocks
-    /// on disk I/O.
-    pub(in crate::engine) fn fail_and_flush(&self, store: &dyn Store, error: &StoreError) {
-        self.mark_failed(&error.to_string());
+    /// Writes and syncs all entries, even if the log has failed. Blocks on disk I/O.
+    pub(in crate::engine) fn save(&self, store: &dyn Store) -> Result<(), StoreError> {
         let job = self.take_job(&mut self.state.lock(), true);
-        job.inspect(|job| self.run_write_job(store, job));
+        job.map_or(Ok(()), |job| self.write_blocks(store, &job))
     }
 
     fn take_job(&self, blocks: &mut LogState, flush_all: bool) -> Option<LogWriteJob> {
@@ -38,13 +38,11 @@ impl ReplicationLog {
         if flush_all || sync_wanted || write_wanted {
             self.close_open_block(blocks);
         }
-        let unsynced = {
-            let progress = self.writer_progress.borrow();
-            progress.first_unsynced_log_block < progress.first_unwritten_log_block
-                || !blocks.blocks_to_write.is_empty()
-        };
+        let unsynced = self.first_unsynced_block() < blocks.open_block.number;
         let work = LogWriteJob {
-            blocks: blocks.blocks_to_write.drain(..).collect(),
+            // A block stays queued until it is written, because this node may have the only copy.
+            blocks: blocks.blocks_to_write.iter().cloned().collect(),
+            end: blocks.open_block.number,
             should_sync: unsynced && (flush_all || sync_wanted),
         };
         (work.should_sync || !work.blocks.is_empty()).then_some(work)
@@ -52,31 +50,53 @@ impl ReplicationLog {
 
     /// Writes the job's blocks to the store, and marks the log as failed on an error. Blocks on disk I/O.
     pub(in crate::engine) fn run_write_job(&self, store: &dyn Store, job: &LogWriteJob) {
-        match write_blocks(store, job) {
-            Ok(sizes) => self.complete_write_job(job, &sizes),
+        match self.write_blocks(store, job) {
+            Ok(()) => {}
             Err(_) if sojourn_model::injected_bug!(DiskErrorsIgnored) => {
-                self.complete_write_job(job, &vec![0; job.blocks.len()])
+                job.blocks.iter().for_each(|block| self.record_written_block(block, 0));
+                self.report_progress(job.end, job.should_sync);
             }
             Err(error) => self.mark_failed(&format!("cannot write the replication log: {error}")),
         }
     }
 
-    fn complete_write_job(&self, job: &LogWriteJob, sizes: &[u64]) {
-        let mut blocks = self.state.lock();
-        for (block, size) in job.blocks.iter().zip(sizes) {
-            blocks.unwritten_bytes = blocks.unwritten_bytes.saturating_sub(block.memory_bytes());
-            blocks.stored_block_sizes.insert(block.number, *size);
-            blocks.disk_bytes += size;
-            blocks.bytes_written_since_startup += size;
+    /// Jobs may overlap after a failure. That is safe, because each starts at the first unwritten block.
+    fn write_blocks(&self, store: &dyn Store, job: &LogWriteJob) -> Result<(), StoreError> {
+        // Write one block at a time, so that it stays in the CPU cache while it is hashed, encrypted and written.
+        for block in &job.blocks {
+            let mut batch = Batch::default();
+            let bytes = block.encode();
+            let size = bytes.len() as u64;
+            batch.put(Tree::Log, LogBlockKey(block.number).encode(), bytes);
+            store.apply(batch)?;
+            self.record_written_block(block, size);
         }
-        let written = job.blocks.last().map(|block| block.number + 1);
+        if job.should_sync {
+            store.sync_log()?;
+        }
+        self.report_progress(job.end, job.should_sync);
+        Ok(())
+    }
+
+    fn record_written_block(&self, block: &LogBlock, size: u64) {
+        let mut blocks = self.state.lock();
+        if blocks.blocks_to_write.front().is_none_or(|first| first.number != block.number) {
+            return;
+        }
+        blocks.blocks_to_write.pop_front();
+        blocks.unwritten_bytes = blocks.unwritten_bytes.saturating_sub(block.memory_bytes());
+        blocks.stored_block_sizes.insert(block.number, size);
+        blocks.disk_bytes += size;
+        blocks.bytes_written_since_startup += size;
         // A block that is not yet on disk must stay cached, because readers have no other source for it.
-        blocks.evict_blocks_below(written.unwrap_or_default(), self.recent_blocks_bytes_max);
-        drop(blocks);
+        blocks.evict_blocks_below(block.number + 1, self.recent_blocks_bytes_max);
+    }
+
+    fn report_progress(&self, end: u64, is_synced: bool) {
         self.writer_progress.send_modify(|progress| {
-            progress.first_unwritten_log_block = written.unwrap_or(progress.first_unwritten_log_block);
-            if job.should_sync {
-                progress.first_unsynced_log_block = progress.first_unwritten_log_block;
+            progress.first_unwritten_log_block = progress.first_unwritten_log_block.max(end);
+            if is_synced {
+                progress.first_unsynced_log_block = progress.first_unsynced_log_block.max(end);
             }
         });
     }
@@ -175,20 +195,4 @@ impl LogState {
                 self.recent_blocks_bytes.saturating_sub(oldest.remove().memory_bytes());
         }
     }
-}
-
-fn write_blocks(store: &dyn Store, job: &LogWriteJob) -> Result<Vec<u64>, StoreError> {
-    let mut sizes = Vec::with_capacity(job.blocks.len());
-    // Write one block at a time, so that it stays in the CPU cache while it is hashed, encrypted and written.
-    for block in &job.blocks {
-        let mut batch = Batch::default();
-        let bytes = block.encode();
-        sizes.push(bytes.len() as u64);
-        batch.put(Tree::Log, LogBlockKey(block.number).encode(), bytes);
-        store.apply(batch)?;
-    }
-    if job.should_sync {
-        store.sync_log()?;
-    }
-    Ok(sizes)
 }

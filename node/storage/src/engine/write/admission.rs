@@ -97,7 +97,7 @@ impl EngineShared {
 
     fn has_write_capacity(&self, class: WriteClass) -> bool {
         self.replica_id.load(Ordering::Acquire) != 0
-            && self.log.has_buffer_capacity()
+            && self.log.has_buffer_capacity(class != WriteClass::Local)
             && self.are_dirty_bytes_within_limit(class)
     }
 
@@ -128,7 +128,7 @@ impl EngineShared {
         }
         self.check_writable()?;
         let _waiting = self.disk_backlog.add_operation();
-        self.log.wait_for_buffer_capacity().await?;
+        self.log.wait_for_buffer_capacity(class != WriteClass::Local).await?;
         let has_room = || self.are_dirty_bytes_within_limit(class);
         if class != WriteClass::Local {
             return self.request_checkpoints_until_done(has_room).await;

@@ -78,7 +78,7 @@ impl<'b> Frame<'b> {
         Self { encoded_header, block, block_checksum: xxh3_64(block).to_be_bytes() }
     }
 
-    /// Returns the header, the block and the checksum, for a vectored write.
+    /// Returns the header, the block and the checksum.
     pub(super) fn byte_slices(&self) -> [&[u8]; 3] {
         [&self.encoded_header, self.block, &self.block_checksum]
     }

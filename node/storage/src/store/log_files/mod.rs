@@ -9,6 +9,7 @@
 //! appends another frame. The oldest file is deleted once it has no live blocks. Files are deleted strictly
 //! oldest first, so an old version of a block cannot reappear after a restart.
 
+mod active_file;
 mod erase;
 mod frame;
 mod open;
@@ -16,15 +17,16 @@ mod tree;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{ErrorKind, IoSlice, Read, Seek, SeekFrom};
+use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use self::active_file::ActiveFile;
 use self::frame::{Frame, FrameHeader, FrameKind};
 use super::StoreError;
-use super::files::{io_error_mapper, sync_directory, write_all_vectored};
+use super::faulty_disk::read_around_bad_sectors;
+use super::files::{io_error_mapper, sync_directory};
 
 /// The size at which a log file is closed and a new one is started, in bytes.
 const FILE_ROTATION_BYTES: u64 = 8 << 20;
@@ -32,6 +34,8 @@ const FILE_ROTATION_BYTES: u64 = 8 << 20;
 /// The append-only files that contain a store's replication log.
 pub(super) struct LogFiles {
     directory: PathBuf,
+    /// Lock this first. It is held during syncs, because the kernel reports an error to only one of two concurrent ones.
+    writer: Mutex<LogWriter>,
     state: Mutex<LogFilesState>,
 }
 
@@ -42,8 +46,12 @@ struct LogFilesState {
     files_by_number: BTreeMap<u64, LogFileUsage>,
     /// The location of the current version of each log block, by block number.
     block_locations: BTreeMap<u64, BlockLocation>,
-    /// The log file that is being appended to. It is `None` until this process first writes to the log.
-    active_file: Option<Arc<File>>,
+}
+
+#[derive(Default)]
+struct LogWriter {
+    /// `None` until this process first writes to the log.
+    active_file: Option<ActiveFile>,
     /// The sequence number for the next frame, which is one on-disk record that writes or removes a log
     /// block.
     next_frame_sequence: u64,
@@ -115,22 +123,32 @@ impl LogFiles {
     /// Appends `changes` to the active log file. Each change is a block number and the block's content, or
     /// `None` to remove the block.
     fn append_block_changes<'c>(&self, changes: &'c [(u64, Option<Vec<u8>>)]) -> Result<(), StoreError> {
-        let mut state = self.state.lock();
-        let (number, file) = self.get_or_create_active_file(&mut state)?;
+        let writer = &mut *self.writer.lock();
+        // Sync a full file first, so that only the newest file can lose frames in a power loss.
+        if writer.active_file.as_ref().is_some_and(|file| file.size_bytes() >= FILE_ROTATION_BYTES) {
+            writer.sync()?;
+            writer.active_file = None;
+        }
+        let file = match &mut writer.active_file {
+            Some(file) => file,
+            none => none.insert(self.create_file(writer.next_frame_sequence)?),
+        };
+        let number = file.number;
         let frame = |(sequence, (number, block)): (u64, &'c (u64, Option<Vec<u8>>))| {
             let kind = if block.is_some() { FrameKind::WriteBlock } else { FrameKind::RemoveBlock };
             let head = FrameHeader {
                 kind,
                 sequence,
-                first_unsynced_sequence: state.first_unsynced_frame_sequence,
+                first_unsynced_sequence: writer.first_unsynced_frame_sequence,
                 block_number: *number,
             };
             Frame::new(head, block.as_deref().unwrap_or_default())
         };
-        let frames: Vec<_> = (state.next_frame_sequence..).zip(changes).map(frame).collect();
-        let mut parts: Vec<_> = frames.iter().flat_map(Frame::byte_slices).map(IoSlice::new).collect();
-        write_all_vectored(&*file, &mut parts).map_err(io_error_mapper("writing the log"))?;
-        state.next_frame_sequence += frames.len() as u64;
+        let frames: Vec<_> = (writer.next_frame_sequence..).zip(changes).map(frame).collect();
+        file.append(frames.iter().flat_map(Frame::byte_slices))
+            .map_err(io_error_mapper("writing the log"))?;
+        writer.next_frame_sequence += frames.len() as u64;
+        let mut state = self.state.lock();
         for (frame, (block_number, block)) in frames.iter().zip(changes) {
             let [header_len, length_bytes, checksum_len] = frame.byte_slices().map(<[u8]>::len);
             let size = state.files_by_number.entry(number).or_default();
@@ -146,28 +164,14 @@ impl LogFiles {
         let frees_file =
             state.files_by_number.values().next().is_some_and(|oldest| oldest.live_block_count == 0);
         if frees_file && changes.iter().any(|(_, block)| block.is_some()) {
-            file.sync_data().map_err(io_error_mapper("syncing the log"))?;
+            writer.sync()?;
         }
         self.delete_obsolete_files(&mut state)
     }
 
     /// Syncs everything that has been written to the log files so far to disk.
     pub(super) fn sync(&self) -> Result<(), StoreError> {
-        let (file, next) = {
-            let state = self.state.lock();
-            match &state.active_file {
-                Some(file) if state.first_unsynced_frame_sequence < state.next_frame_sequence => {
-                    (Arc::clone(file), state.next_frame_sequence)
-                }
-                _ => return Ok(()),
-            }
-        };
-        // Sync without the lock, so that writers can continue. Only the frames written before this point are
-        // then marked as synced.
-        file.sync_data().map_err(io_error_mapper("syncing the log"))?;
-        let mut state = self.state.lock();
-        state.first_unsynced_frame_sequence = state.first_unsynced_frame_sequence.max(next);
-        Ok(())
+        self.writer.lock().sync()
     }
 
     /// Returns the total size of the log files, in bytes.
@@ -175,26 +179,11 @@ impl LogFiles {
         self.state.lock().files_by_number.values().map(|size| size.size_bytes).sum()
     }
 
-    /// Returns the number and handle of the log file to append to. Starts a new file if there is no active
-    /// file or it is full.
-    fn get_or_create_active_file(&self, state: &mut LogFilesState) -> Result<(u64, Arc<File>), StoreError> {
-        if let (Some((number, size)), Some(file)) =
-            (state.files_by_number.last_key_value(), &state.active_file)
-        {
-            if size.size_bytes < FILE_ROTATION_BYTES {
-                return Ok((*number, Arc::clone(file)));
-            }
-            // Sync the full file first, so that only the newest file can lose frames in a power loss.
-            file.sync_data().map_err(io_error_mapper("syncing the log"))?;
-            state.first_unsynced_frame_sequence = state.next_frame_sequence;
-        }
-        let file =
-            File::options().write(true).create_new(true).open(self.file_path(state.next_frame_sequence));
-        let file = Arc::new(file.map_err(io_error_mapper("creating a log file"))?);
+    fn create_file(&self, number: u64) -> Result<ActiveFile, StoreError> {
+        let file = ActiveFile::create(&self.file_path(number), number);
+        let file = file.map_err(io_error_mapper("creating a log file"))?;
         sync_directory(&self.directory).map_err(io_error_mapper("syncing the log directory"))?;
-        state.files_by_number.insert(state.next_frame_sequence, LogFileUsage::default());
-        state.active_file = Some(Arc::clone(&file));
-        Ok((state.next_frame_sequence, file))
+        Ok(file)
     }
 
     fn delete_obsolete_files(&self, state: &mut LogFilesState) -> Result<(), StoreError> {
@@ -209,15 +198,25 @@ impl LogFiles {
     }
 
     fn read_block_with_checksum(&self, location: BlockLocation) -> std::io::Result<Vec<u8>> {
-        let mut file = File::open(self.file_path(location.file_number))?;
-        file.seek(SeekFrom::Start(location.offset_bytes))?;
+        let file = File::open(self.file_path(location.file_number))?;
         let mut read = vec![0; frame::block_len_with_checksum(location.length_bytes)];
-        file.read_exact(&mut read)?;
+        read_around_bad_sectors(&file, location.offset_bytes, &mut read)?;
         Ok(read)
     }
 
     fn file_path(&self, number: u64) -> PathBuf {
         self.directory.join(format!("{number:020}"))
+    }
+}
+
+impl LogWriter {
+    fn sync(&mut self) -> Result<(), StoreError> {
+        self.active_file
+            .as_mut()
+            .map_or(Ok(()), ActiveFile::sync)
+            .map_err(io_error_mapper("syncing the log"))?;
+        self.first_unsynced_frame_sequence = self.next_frame_sequence;
+        Ok(())
     }
 }
 

@@ -10,8 +10,9 @@ use std::path::Path;
 use parking_lot::Mutex;
 
 use super::frame::{self, FrameKind, ScannedFrame};
-use super::{BlockLocation, LogFileUsage, LogFiles, LogFilesState};
+use super::{BlockLocation, LogFileUsage, LogFiles, LogFilesState, LogWriter};
 use crate::store::StoreError;
+use crate::store::faulty_disk::{drop_cached_pages, read_around_bad_sectors};
 use crate::store::files::{io_error_mapper, sync_directory};
 
 /// The number of a log file, and a frame (on-disk record) that was found in it.
@@ -24,11 +25,17 @@ impl LogFiles {
         if let Some(parent) = directory.parent() {
             sync_directory(parent).map_err(io_error_mapper("syncing the data directory"))?;
         }
-        let log = Self { directory: directory.to_owned(), state: Mutex::default() };
-        let mut state = LogFilesState { next_frame_sequence: 1, ..LogFilesState::default() };
+        let log = Self { directory: directory.to_owned(), writer: Mutex::default(), state: Mutex::default() };
+        let mut state = LogFilesState::default();
         let mut frames: Vec<FileNumberAndFrame> = Vec::new();
-        for number in list_log_file_numbers(directory)? {
-            let bytes = fs::read(log.file_path(number)).map_err(io_error_mapper("reading the log"))?;
+        let numbers = list_log_file_numbers(directory)?;
+        if let Some(newest) = numbers.last() {
+            // Every frame that is found from here on counts as durable.
+            let dropped = File::open(log.file_path(*newest)).and_then(|file| drop_cached_pages(&file));
+            dropped.map_err(io_error_mapper("syncing the log"))?;
+        }
+        for number in numbers {
+            let bytes = read_file(&log.file_path(number)).map_err(io_error_mapper("reading the log"))?;
             state
                 .files_by_number
                 .insert(number, LogFileUsage { size_bytes: bytes.len() as u64, ..LogFileUsage::default() });
@@ -51,17 +58,14 @@ impl LogFiles {
         }
         let last = frames.iter().map(|(_, found)| found.header.sequence).max().unwrap_or_default();
         // A file without readable frames still uses up its number, so the next file needs a higher one.
-        state.next_frame_sequence =
+        let next_frame_sequence =
             (last + 1).max(state.files_by_number.keys().next_back().map_or(1, |number| number + 1));
-        state.first_unsynced_frame_sequence = state.next_frame_sequence;
+        *log.writer.lock() = LogWriter {
+            active_file: None,
+            next_frame_sequence,
+            first_unsynced_frame_sequence: next_frame_sequence,
+        };
         log.delete_obsolete_files(&mut state)?;
-        if let Some(newest) = state.files_by_number.keys().next_back() {
-            // A killed process may have left frames in the page cache. Sync them, because they now count as
-            // durable.
-            File::open(log.file_path(*newest))
-                .and_then(|file| file.sync_all())
-                .map_err(io_error_mapper("syncing the log"))?;
-        }
         *log.state.lock() = state;
         Ok(log)
     }
@@ -95,6 +99,13 @@ impl LogFiles {
         }
         sync_directory(&self.directory).map_err(io_error_mapper("truncating the log"))
     }
+}
+
+fn read_file(path: &Path) -> std::io::Result<Vec<u8>> {
+    let file = File::open(path)?;
+    let mut bytes = vec![0; file.metadata()?.len() as usize];
+    read_around_bad_sectors(&file, 0, &mut bytes)?;
+    Ok(bytes)
 }
 
 /// Returns the index of the first frame (on-disk record) that must be discarded after a crash, or `None` if

@@ -11,6 +11,7 @@ use std::time::Duration;
 use sled::IVec;
 
 use super::super::StoreError;
+use super::super::faulty_disk::is_device_error;
 use super::super::files::{io_error_mapper, list_file_names, remove_if_present};
 
 /// The size of an *extent*, the unit in which sled allocates its data file. sled calls it a segment.
@@ -18,6 +19,8 @@ use super::super::files::{io_error_mapper, list_file_names, remove_if_present};
 /// sled stores a page that exceeds a quarter of it in a separate file, which it never syncs. No page gets that large.
 pub(super) const EXTENT_BYTES: usize = 2 << 20;
 pub(super) const DATA_FILE: &str = "db";
+/// The only operation that reads nothing.
+const FLUSHING: &str = "flushing";
 
 /// sled's background threads may still hold the file lock shortly after the database was closed.
 const OPEN_ATTEMPTS_MAX: u32 = 200;
@@ -145,7 +148,7 @@ impl SledDatabase {
 
     fn flush(&self) -> Result<(), StoreError> {
         self.unflushed_bytes.store(0, Ordering::Relaxed);
-        call_sled("flushing", || self.db.flush()).map(drop)
+        call_sled(FLUSHING, || self.db.flush()).map(drop)
     }
 }
 
@@ -167,6 +170,10 @@ pub(super) fn corruption(detail: String) -> StoreError {
 fn call_sled<T>(operation: &'static str, call: impl FnOnce() -> sled::Result<T>) -> Result<T, StoreError> {
     match catch_unwind(AssertUnwindSafe(call)) {
         Ok(Ok(value)) => Ok(value),
+        // Only a repair gets past a bad sector. It loses nothing if the error was temporary.
+        Ok(Err(sled::Error::Io(error))) if is_device_error(&error) && operation != FLUSHING => {
+            Err(corruption(format!("{error} while {operation}")))
+        }
         Ok(Err(sled::Error::Io(error))) if error.kind() != ErrorKind::UnexpectedEof => {
             Err(io_error_mapper(operation)(error))
         }

@@ -44,7 +44,7 @@ use super::{Batch, BatchParts, KeyValuePair, PurgeProgress, Store, StoreConfig, 
 /// A persistent store in one data directory, based on sled.
 ///
 /// Writes run one at a time, and reads do not wait for them. After a failed write or sync, or once the database turns
-/// out to be corrupt, all writes and syncs fail until the store is reopened.
+/// out to be corrupt, only the log is writable until the store is reopened.
 pub struct SledStore {
     config: StoreConfig,
     // Lock this before the segments' writer.
@@ -132,10 +132,9 @@ impl SledStore {
         work(&mut writer).map_err(|error| self.fail_database(error))
     }
 
-    /// The log stays writable after a failure of the database, so that acknowledged writes still reach the disk.
+    /// The log stays writable after any failure, so that acknowledged writes still reach the disk.
     fn write_log(&self, work: impl FnOnce(&LogFiles) -> Result<(), StoreError>) -> Result<(), StoreError> {
-        self.log_failure.get().cloned().map_or(Ok(()), Err)?;
-        work(&self.log_files).map_err(|error| self.log_failure.get_or_init(|| error).clone())
+        work(&self.log_files).inspect_err(|error| drop(self.log_failure.set(error.clone())))
     }
 
     /// Stops all writes to the database. Corruption becomes a disk failure, after which the node restarts itself.

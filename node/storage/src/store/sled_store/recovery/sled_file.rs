@@ -8,12 +8,12 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
 
 use super::super::database::{DATA_FILE, EXTENT_BYTES, corruption};
 use super::super::segments::format::KeyList;
 use crate::store::StoreError;
+use crate::store::faulty_disk::{drop_cached_pages, read_around_bad_sectors};
 use crate::store::files::{io_error_mapper, list_file_names};
 
 const EXTENT_HEADER_BYTES: usize = 20;
@@ -49,8 +49,8 @@ impl ExtentReader {
         let available = self.file_bytes.saturating_sub(offset).min(length as u64) as usize;
         let (within, beyond) = self.buffer.split_at_mut(available);
         beyond.fill(0);
-        if let Some(file) = &mut self.file {
-            let read = file.seek(SeekFrom::Start(offset)).and_then(|_| file.read_exact(within));
+        if let Some(file) = &self.file {
+            let read = read_around_bad_sectors(file, offset, within);
             read.map_err(io_error_mapper("reading the database file"))?;
         }
         Ok(&self.buffer)
@@ -101,6 +101,8 @@ impl SledLog {
                 .unwrap_or(0),
             written_position: 0,
         };
+        // Whatever sled finds counts as durable, and later writes would be lost behind a hole.
+        log.reader.file.as_ref().map_or(Ok(()), drop_cached_pages).map_err(io_error_mapper("syncing"))?;
         for offset in log.reader.offsets() {
             match decode_extent_header(log.reader.read(offset, EXTENT_HEADER_BYTES)?) {
                 Some([position, written_position]) => {
