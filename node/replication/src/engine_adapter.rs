@@ -226,6 +226,10 @@ impl Replica for Engine {
         Self::check_for_disk_rollback(self, remembered);
     }
 
+    fn has_spare_log_buffer(&self) -> bool {
+        Self::has_spare_log_buffer(self)
+    }
+
     fn throttle_writes(&self, until: Duration) {
         Self::throttle_writes_until(self, until);
     }

@@ -173,6 +173,12 @@ pub trait Replica: LocalStorageView + Send + Sync + 'static {
     /// Delays local writes until the monotonic time `until`. A zero duration ends the delay.
     fn throttle_writes(&self, until: Duration);
 
+    /// Unstable. Returns whether the log's buffer has room for more than logouts.
+    #[doc(hidden)]
+    fn has_spare_log_buffer(&self) -> bool {
+        true
+    }
+
     /// Merges whole records from a peer into the local ones. `covered` describes which writes the records
     /// contain. For the last chunk of a partition transfer, this also advances the partition's version
     /// vector.

@@ -11,13 +11,29 @@ use super::link::Link;
 use super::readiness::REPLICATION_LAG_WHILE_SERVING_MAX;
 use super::{Effect, EventContext, LEASE_DURATION, ReplicationCore};
 
+/// A neighbor is busy while it has more than this to apply, and some of it for longer than `BUSY_DELAY_MIN`.
+const BUSY_BYTES_MIN: usize = 48 << 10;
+const BUSY_DELAY_MIN: Duration = Duration::from_millis(5);
+
 impl ReplicationCore {
+    /// Returns whether more relayed entries would delay this region's writes, which queue behind them.
+    pub(crate) fn has_busy_neighbor(&self, now: Duration) -> bool {
+        self.throttling_links().any(|link| {
+            link.in_flight_bytes > BUSY_BYTES_MIN
+                && link
+                    .in_flight_entries
+                    .front()
+                    .is_some_and(|oldest| now >= oldest.queued_at + BUSY_DELAY_MIN)
+        })
+    }
+
+    fn throttling_links(&self) -> impl Iterator<Item = &Link> {
+        let members = self.in_sync().neighbors().filter(|id| !self.in_sync().has_evicted(*id));
+        members.filter_map(|id| self.peers.get(&id)?.link.as_ref())
+    }
+
     pub(super) fn update_write_throttle(&mut self, context: &mut EventContext<'_>) {
-        let links = self
-            .in_sync()
-            .neighbors()
-            .filter(|id| !self.in_sync().has_evicted(*id))
-            .filter_map(|id| self.peers.get(&id)?.link.as_ref());
+        let links = self.throttling_links();
         let until =
             links.filter_map(|link| write_throttle_deadline(link, self.config.backlog_bytes_max)).max();
         let until = until.filter(|until| *until > context.now).unwrap_or_default();

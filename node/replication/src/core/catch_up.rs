@@ -14,6 +14,7 @@ impl ReplicationCore {
     /// enough free space. At most one read per peer is in flight.
     pub(super) fn request_log_page(&mut self, peer: ReplicaId, context: &mut EventContext<'_>) {
         let config = &self.config;
+        let is_member = self.in_sync().is_member(peer);
         let Some(link) = self.peers.get_mut(&peer).and_then(|peer| peer.link.as_mut()) else { return };
         if link.catch_up_ranges.is_empty() {
             link.buffer_overflowed_at = None;
@@ -33,13 +34,15 @@ impl ReplicationCore {
             after_seq: range.after_seq,
             last_seq_inclusive: range.last_seq,
         };
-        // Redis writes wait for the partitions that a neighbor serves, so those that it is only copying come last.
+        // Redis writes wait for this region's entries in the partitions that a neighbor serves, so all others come last.
+        let topology = &self.topology;
+        let can_wait = |range: &LogRange| {
+            !topology.serves_reads(peer, range.partition)
+                || is_member && topology.region_of(range.origin.replica) != Some(topology.region())
+        };
         let may_pace = self.topology.is_peer_in_same_region(peer) && link.buffer_overflowed_at.is_none();
-        let (copied, awaited): (Vec<_>, Vec<_>) = link
-            .catch_up_ranges
-            .iter()
-            .map(range)
-            .partition(|range| may_pace && !self.topology.serves_reads(peer, range.partition));
+        let (copied, awaited): (Vec<_>, Vec<_>) =
+            link.catch_up_ranges.iter().map(range).partition(|range| may_pace && can_wait(range));
         let (missing_ranges, bytes_max) = match awaited.is_empty() {
             true => (copied, link.copy_pacer.begin_page(bytes_max)),
             false => (awaited, bytes_max),

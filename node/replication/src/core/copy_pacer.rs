@@ -1,4 +1,4 @@
-//! Paces the log pages that a neighbor needs only for rebalancing.
+//! Paces the log pages that a neighbor needs only for rebalancing, or to catch up with another region.
 //!
 //! A link delivers entries in order, so clients' writes wait behind these pages. A full flow-control window would delay
 //! them for long enough to evict the neighbor. Instead, one page is in flight at a time, and its size follows its delay.

@@ -4,32 +4,42 @@
 //! and be failed over, and the region would stall without this node's leases. They therefore overtake the
 //! batches that are waiting. That is safe because they already do so in the sender, whenever its flow-control
 //! window is full. A message that depends on entries lists them in a version vector.
+//!
+//! Another region's entries are applied only as fast as this whole region can take them. The backlog then stays in the
+//! sender's log, and logouts overtake the part of it that has already arrived.
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
 use sojourn_base::telemetry::traces;
 use sojourn_model::session::{Dot, Origin, Partition, ReplicaId};
 use sojourn_proto::replication::v1 as pb;
-use sojourn_storage::engine::LogEntry;
 use tonic::Streaming;
 use tracing::Span;
 
 use super::ReplicationContext;
 use super::link::LinkCloseReason;
 use super::outgoing::AckUrgency;
+use super::unapplied::{UnappliedEntries, fragment_bytes};
 use super::wire::{self, InboundFrame};
 use crate::batch::{BatchCodecParams, BatchLimits, DecodedBatch, LogBatchDecoder};
 use crate::core::{CoreInput, Event, RegionMessage};
 use crate::in_sync::{Input, Message, NodeFault};
 use crate::incoming_batch::IncomingBatch;
 
-/// A batch is applied and acknowledged in parts of about this size. The sender throttles its writers only for a
-/// neighbor whose acknowledgments keep arriving, and a busy disk can take seconds for a whole batch.
-const ACKNOWLEDGED_PART_BYTES: usize = 64 << 10;
+/// A batch is applied and acknowledged in parts of about this size, after each of which other tasks run. The sender
+/// throttles its writers only for a neighbor whose acknowledgments keep arriving.
+const NEIGHBOR_PART_BYTES: usize = 64 << 10;
+/// Smaller, so that a saturated node spends most of its time on its own region's requests.
+const REMOTE_PART_BYTES: usize = 16 << 10;
+/// How long a part waits for a busy neighbor, so that replication never stops.
+const RELAY_DELAY_MAX: Duration = Duration::from_millis(100);
+const RELAY_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A batch that has been received but not decoded yet.
 struct EncodedBatch {
@@ -175,51 +185,115 @@ impl ReplicationContext {
             queued_bytes: 0,
             end: None,
         };
+        let Err(end) = self.apply_frames(peer, &mut reader, &mut decoder).await;
+        end
+    }
+
+    async fn apply_frames(
+        self: &Arc<Self>,
+        peer: Origin,
+        reader: &mut FrameReader<'_>,
+        decoder: &mut LogBatchDecoder,
+    ) -> Result<Infallible, LinkCloseReason> {
+        let is_remote = {
+            let membership = self.membership.borrow();
+            let region_of = |origin: Origin| membership.nodes.get(&origin.replica).map(|node| &node.region);
+            region_of(peer).is_some_and(|region| Some(region) != region_of(self.local_origin))
+        };
+        let part_bytes = if is_remote { REMOTE_PART_BYTES } else { NEIGHBOR_PART_BYTES };
+        let link_id = reader.link_id;
+        let mut unapplied = UnappliedEntries::default();
+        let mut urgency = AckUrgency::Immediate;
+        let mut bytes_since_yield = 0;
+        let mut delayed_since = None;
         loop {
-            match reader.next_batch().await {
-                Ok(OrderedFrame::Batch(batch)) => {
-                    let apply = self.decode_and_apply_batch(peer.replica, link_id, batch, &mut decoder);
-                    if let Err(end) = reader.read_during(apply).await {
-                        return end;
+            // Only neighbors send the frames that must not overtake a batch.
+            let may_decode_ahead = is_remote
+                && !reader.batches.is_empty()
+                && unapplied.fragment_bytes() < self.config.buffer_bytes_max;
+            if unapplied.is_empty() || may_decode_ahead {
+                match reader.next_batch().await? {
+                    OrderedFrame::Batch(batch) => {
+                        urgency = batch.urgency;
+                        let batch = self.decode_batch(batch, decoder)?;
+                        let is_backlog = !unapplied.is_empty()
+                            || is_remote
+                                && (fragment_bytes(&batch.entries) > part_bytes
+                                    || self.must_delay_remote_entries(&mut delayed_since));
+                        if is_backlog {
+                            reader
+                                .read_during(self.apply_urgent_entries(peer.replica, link_id, &batch))
+                                .await?;
+                        }
+                        unapplied.push(batch);
                     }
+                    OrderedFrame::ReceiptRequest(request) => self.send_receipt_if_applied(peer, &request),
+                    OrderedFrame::AckRequest => self.state.lock().release_held_messages(peer.replica),
                 }
-                Ok(OrderedFrame::ReceiptRequest(request)) => self.send_receipt_if_applied(peer, &request),
-                Ok(OrderedFrame::AckRequest) => self.state.lock().release_held_messages(peer.replica),
-                Err(end) => return end,
+            } else if is_remote && self.must_delay_remote_entries(&mut delayed_since) {
+                reader.read_during(tokio::time::sleep(RELAY_CHECK_INTERVAL)).await;
+            } else if let Some(part) = unapplied.pop_part(part_bytes) {
+                bytes_since_yield += fragment_bytes(&part.entries);
+                reader.read_during(self.apply_entries(peer.replica, link_id, part, Some(urgency))).await?;
+                if bytes_since_yield >= part_bytes {
+                    bytes_since_yield = 0;
+                    delayed_since = None;
+                    reader.read_during(tokio::task::yield_now()).await;
+                }
             }
         }
     }
 
-    async fn decode_and_apply_batch(
+    fn must_delay_remote_entries(&self, delayed_since: &mut Option<Duration>) -> bool {
+        let now = self.env.clock.monotonic();
+        !self.local_replica.has_spare_log_buffer()
+            || self.state.lock().core.has_busy_neighbor(now)
+                && now < *delayed_since.get_or_insert(now) + RELAY_DELAY_MAX
+    }
+
+    /// Applies copies of the urgent entries. In their turn, the originals are acknowledged as duplicates.
+    async fn apply_urgent_entries(
         self: &Arc<Self>,
         peer: ReplicaId,
         link_id: u64,
+        batch: &DecodedBatch,
+    ) -> Result<(), LinkCloseReason> {
+        let entries =
+            batch.entries.iter().filter(|entry| entry.has_replication_priority()).cloned().collect();
+        let mut urgent = UnappliedEntries::default();
+        urgent.push(DecodedBatch { relay: batch.relay, entries });
+        while let Some(part) = urgent.pop_part(REMOTE_PART_BYTES) {
+            self.apply_entries(peer, link_id, part, None).await?;
+            if !urgent.is_empty() {
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    fn decode_batch(
+        &self,
         batch: EncodedBatch,
         decoder: &mut LogBatchDecoder,
-    ) -> Result<(), LinkCloseReason> {
+    ) -> Result<DecodedBatch, LinkCloseReason> {
         let limits = BatchLimits {
             // Accept twice this node's own limits, so that a rolling restart can change the settings. Accept at
             // least 2 MiB, because one large Redis key can exceed the limit and is sent in its own batch.
             raw_bytes_max: (self.config.batch_bytes_max * 2).max(2 << 20),
             entries_max: self.config.batch_entries_max * 2,
         };
-        let DecodedBatch { relay, mut entries } = decoder.decode(batch.entries, limits)?;
-        wire::attach_traces(&mut entries, batch.traces);
-        let mut remaining = entries.into_iter();
-        while !remaining.as_slice().is_empty() {
-            let entry_count = count_entries_in_first_part(remaining.as_slice());
-            let entries = remaining.by_ref().take(entry_count).collect();
-            self.apply_and_acknowledge(peer, link_id, DecodedBatch { relay, entries }, batch.urgency).await?;
-        }
-        Ok(())
+        let mut decoded = decoder.decode(batch.entries, limits)?;
+        wire::attach_traces(&mut decoded.entries, batch.traces);
+        Ok(decoded)
     }
 
-    async fn apply_and_acknowledge(
+    /// Without `ack`, the entries do not count toward the link's acknowledgments.
+    async fn apply_entries(
         self: &Arc<Self>,
         peer: ReplicaId,
         link_id: u64,
         decoded: DecodedBatch,
-        urgency: AckUrgency,
+        ack: Option<AckUrgency>,
     ) -> Result<(), LinkCloseReason> {
         let partition_count = self.membership.borrow().layout.partition_count;
         let incoming = IncomingBatch::new(&decoded, partition_count);
@@ -232,8 +306,11 @@ impl ReplicationContext {
         if applied.present.len() < entry_count {
             self.handle_input(CoreInput::InSync(Input::Recheck));
         }
-        let (event, dots_to_confirm) = incoming.into_event_and_confirmations(peer, link_id, applied);
-        self.handle_input_with_urgency(CoreInput::Event(event), urgency);
+        let (mut event, dots_to_confirm) = incoming.into_event_and_confirmations(peer, link_id, applied);
+        if let (Event::EntriesApplied { taken, .. }, None) = (&mut event, ack) {
+            *taken = 0;
+        }
+        self.handle_input_with_urgency(CoreInput::Event(event), ack.unwrap_or(AckUrgency::Immediate));
         if !dots_to_confirm.is_empty() {
             self.spawn("replication.confirm", self.clone().confirm_writes_after_disk_sync(dots_to_confirm));
         }
@@ -251,14 +328,4 @@ impl ReplicationContext {
             ),
         }
     }
-}
-
-/// Returns how many of `entries` to acknowledge together. That is at least one, unless there are none.
-fn count_entries_in_first_part(entries: &[LogEntry]) -> usize {
-    let mut bytes = 0;
-    let completes_part = |entry: &LogEntry| {
-        bytes += entry.fragment.len();
-        bytes >= ACKNOWLEDGED_PART_BYTES
-    };
-    entries.iter().position(completes_part).map_or(entries.len(), |last| last + 1)
 }

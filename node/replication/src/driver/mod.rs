@@ -26,6 +26,7 @@ mod send_queue;
 mod sent_bytes;
 mod service;
 mod sync_report;
+mod unapplied;
 mod wire;
 mod workers;
 pub(crate) mod write_claims;

@@ -13,6 +13,13 @@ impl Engine {
         let started_at = *self.shared.log_write_started_at.lock();
         started_at.map_or(Duration::ZERO, |at| self.shared.env.clock.monotonic().saturating_sub(at))
     }
+
+    /// Unstable. Returns whether the log's buffer has room for more than logouts.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_spare_log_buffer(&self) -> bool {
+        self.shared.log.disk_and_unwritten_bytes().1 < self.shared.config.log_pending_bytes_max
+    }
 }
 
 impl EngineShared {

@@ -14,6 +14,8 @@ use crate::engine::shared::{EngineShared, unknown_partition_error};
 use crate::store::keys::{RecordKey, StoreKey};
 use crate::store::{StoreError, Tree};
 
+const RECORDS_PER_YIELD_MIN: usize = 16;
+
 /// A page of record keys and their encoded states, in key order.
 type RecordPage = Vec<(Key, Bytes)>;
 
@@ -172,6 +174,10 @@ impl EngineShared {
                 Some((live, last_scanned_key))
             });
             if let Some(page) = page {
+                // A scan of cached records would otherwise never let requests and leases run.
+                if page.0.len() >= RECORDS_PER_YIELD_MIN {
+                    tokio::task::yield_now().await;
+                }
                 return Ok(page);
             }
         }
