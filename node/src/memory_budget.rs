@@ -25,6 +25,10 @@ const HEADROOM_BYTES_MIN: usize = 48 << 20;
 /// The cache limit never falls below this size, or checkpoints would run back to back.
 const CACHE_LIMIT_BYTES_MIN: usize = 16 << 20;
 
+/// The program, the smallest cache and the smallest headroom.
+const FIXED_BYTES: usize = 96 << 20;
+const INDEX_BYTES_MIN: usize = 16 << 20;
+
 /// A waiting request uses about 4 KiB, so this ratio lets all of them use an eighth of the budget.
 const BUDGET_BYTES_PER_IN_FLIGHT_REQUEST: usize = 32 << 10;
 const IN_FLIGHT_REQUESTS_MIN: usize = 4_096;
@@ -77,10 +81,16 @@ impl MemoryBudget {
         Self { process_bytes }
     }
 
+    /// Returns the memory that is left once the cache has shrunk completely. Buffers may use a quarter of the budget.
+    fn index_bytes_max(self) -> usize {
+        (self.process_bytes / 4 * 3).saturating_sub(FIXED_BYTES).max(INDEX_BYTES_MIN)
+    }
+
     /// Adjusts the engine's cache limit for as long as the future is polled. Has no effect on a system
     /// that does not report resident memory.
     pub(crate) async fn enforce(self, engine: Arc<Engine>) {
         let mut controller = CacheLimitController::new(self.process_bytes);
+        engine.set_index_memory_bytes(self.index_bytes_max() as u64);
         let mut has_warned = false;
         loop {
             // The measurement can fail temporarily, for example while the process has no free file descriptor.

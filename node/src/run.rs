@@ -250,6 +250,7 @@ pub(crate) async fn run_with_resources(
     let close = node.stream_shutdown.closing.clone().cancelled_owned();
     let limits = &config.transport;
     let admission = Arc::new(GrpcAdmissionControl {
+        service: node.grpc_api.request_service().clone(),
         membership: node.membership_handle.watch(),
         access_control,
         client_buffer_budget,

@@ -42,8 +42,13 @@ pub(super) fn status_warnings(
          them; use the engine sojourn.django or cache"
             .to_owned()
     });
+    let overload_warning = handler.coordinator.gate.is_overloaded().then(|| {
+        "the node is overloaded, so requests that wait too long are rejected, except for logouts; add CPU cores or nodes".to_owned()
+    });
     isolation_warning
         .into_iter()
+        .chain(overload_warning)
+        .chain(handler.coordinator.growth.shortage().map(|shortage| shortage.to_string()))
         .chain(expiry_warning)
         .chain(handler.request_service.oidc_providers().warnings())
         .chain(redis.prefixes_without_logout_protection().into_iter().map(logout_rule_warning))

@@ -3,3 +3,4 @@
 pub use crate::services::GrpcApiInputs;
 pub use crate::services::HTTP_PORT_SERVICES;
 pub use crate::settings::{LocalSettings, SettingsMonitor, deviating_nodes};
+pub use crate::timeout::timeout_from_headers;

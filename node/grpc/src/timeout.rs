@@ -15,6 +15,12 @@ pub(super) fn request_timeout(metadata: &MetadataMap) -> Result<Option<Duration>
     parsed.map(Some).ok_or_else(|| malformed().into_status())
 }
 
+/// Returns the timeout of a request that is not decoded yet. Its handler reports a malformed one.
+#[must_use]
+pub fn timeout_from_headers(headers: &http::HeaderMap) -> Option<Duration> {
+    parse_grpc_timeout(headers.get("grpc-timeout")?.to_str().ok()?)
+}
+
 /// Parses a `grpc-timeout` value: at most 8 digits followed by a unit, as the gRPC over HTTP/2 specification
 /// defines it.
 fn parse_grpc_timeout(header: &str) -> Option<Duration> {

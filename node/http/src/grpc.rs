@@ -10,6 +10,8 @@ use http::{HeaderMap, Request};
 use hyper::body::{Body as HttpBody, Frame};
 use sojourn_base::status::Failure;
 use sojourn_base::transport::StreamMemoryTracker;
+use sojourn_grpc::internal::timeout_from_headers;
+use sojourn_service::internal::admission::Lane;
 use tonic::Status;
 use tonic::body::Body;
 use tower::ServiceExt;
@@ -52,6 +54,7 @@ impl HttpServer {
                 "this port serves only the session, directory and token services",
             ));
         }
+        self.wait_for_turn(path, request.headers()).await?;
         let is_pipeline = path.ends_with("/Pipeline");
         let mut request = std::mem::take(request);
         let revocation = self.watch_key(&client);
@@ -65,6 +68,11 @@ impl HttpServer {
             return Ok(response);
         }
         Ok(response.map(|body| end_when_revoked(body, revocation)))
+    }
+
+    pub(crate) async fn wait_for_turn(&self, path: &str, grpc_headers: &HeaderMap) -> Result<(), Failure> {
+        let Some(lane) = Lane::for_method(path) else { return Ok(()) };
+        self.request_service.wait_for_turn(lane, timeout_from_headers(grpc_headers)).await
     }
 
     fn watch_key(&self, client: &Client) -> Revocation {

@@ -16,6 +16,7 @@ use sojourn_config::HttpConfig;
 use sojourn_config::internal::Settings;
 use sojourn_grpc::{GrpcApi, HttpOperations};
 use sojourn_service::access::AccessControl;
+use sojourn_service::service::SessionRequestService;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
@@ -101,6 +102,7 @@ pub struct HttpServerInputs<'a> {
 /// The state that all connections to the HTTP port share.
 pub struct HttpServer {
     pub(crate) routes: Routes,
+    pub(crate) request_service: Arc<SessionRequestService>,
     pub(crate) operations: Arc<HttpOperations>,
     pub(crate) schema: Schema,
     pub(crate) openapi_json: Bytes,
@@ -140,6 +142,7 @@ impl HttpServer {
         Ok(Self {
             routes: parts.grpc_api.http_port_routes().prepare(),
             operations,
+            request_service: parts.grpc_api.request_service().clone(),
             openapi_json: schema.openapi_json().into(),
             schema,
             gateways: config

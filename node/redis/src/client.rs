@@ -28,7 +28,6 @@ use super::error::{CommandResult, LOADING_ERROR, fail_with_reply};
 use super::events::KeyEventNotifier;
 use super::failover::AnnouncementSchedule;
 use super::keyspace::{CommitEffects, RecentlyReadKeys, Shards, Transaction, WritePlanner};
-use super::overload::OverloadDetector;
 use super::protocol::{CommandLimits, Reply};
 use super::rules::{CurrentRules, KeyPrefixCounter};
 use super::script::{ScriptCache, ScriptConcurrencyLimiter};
@@ -67,7 +66,6 @@ pub(super) struct SharedServerState {
     /// Whether the node is closing its connections, or is about to.
     pub(super) is_moving_clients: AtomicBool,
     pub(super) announcements: Mutex<AnnouncementSchedule>,
-    pub(super) overload_detector: Mutex<OverloadDetector>,
 }
 
 impl SharedServerState {

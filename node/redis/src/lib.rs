@@ -31,7 +31,6 @@ mod keyspace;
 mod listener;
 mod loading;
 mod number;
-mod overload;
 mod protocol;
 mod rules;
 mod script;

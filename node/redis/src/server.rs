@@ -111,7 +111,6 @@ impl RedisServer {
             info_command_stats: ServerInfoStats::new(env.clock.monotonic()),
             verdicts,
             is_moving_clients: false.into(),
-            overload_detector: Default::default(),
             announcements: parking_lot::Mutex::default(),
         };
         let server_state = Arc::new(shared);

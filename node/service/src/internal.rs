@@ -13,6 +13,10 @@ pub use crate::service::keys::settings::RedisKeySettings;
 pub use crate::service::keys::transaction::KeySnapshot;
 pub use crate::service::protobuf::encode_session;
 
+pub mod admission {
+    pub use crate::admission::*;
+}
+
 pub mod readiness {
     pub use crate::readiness::*;
 }

@@ -5,6 +5,7 @@
 //! | [`service`] | Permits, limits, quotas, session IDs, forwarding, Redis keys, the change feed, exports and access tokens. |
 //! | [`coordinator`] | Runs operations on the sessions that this node stores, and waits for other replicas. |
 //! | [`access`] | Grants, the role that each method needs, rate limits, and delays after wrong passwords. |
+//! | `admission` | What waits or is rejected while CPU time, disk space or memory is short. |
 //! | [`audit`] | The tamper-evident audit log. |
 //! | `readiness` | The verdict on whether the node is ready, which every probe and front end reports. |
 //!
@@ -18,6 +19,7 @@
 //! Start with `service/dispatch.rs`, and then read `coordinator/driver.rs`.
 
 pub mod access;
+mod admission;
 pub mod audit;
 mod compat;
 pub mod coordinator;

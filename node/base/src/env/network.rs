@@ -12,6 +12,8 @@ use tokio::net::{TcpListener, TcpStream};
 const KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(60);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_PROBE_COUNT: u32 = 3;
+/// Lets the pools of many clients connect concurrently. Linux caps it at `net.core.somaxconn`.
+const LISTEN_BACKLOG: i32 = 4_096;
 
 /// A byte stream between two hosts.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -90,7 +92,10 @@ fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
 #[async_trait]
 impl Network for TcpNetwork {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
-        Ok(Box::new(TcpListener::bind(address).await?))
+        let listener = TcpListener::bind(address).await?;
+        // A second `listen` only changes the backlog.
+        SockRef::from(&listener).listen(LISTEN_BACKLOG)?;
+        Ok(Box::new(listener))
     }
 
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Connection>> {

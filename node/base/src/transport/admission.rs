@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tokio::sync::watch;
+use tonic::codegen::http::HeaderMap;
 
 use super::buffers::{ClientBufferBudget, ConnectionMemoryAccount};
 use crate::security::PeerIdentity;
@@ -24,6 +25,16 @@ pub trait AdmissionPolicy: Send + Sync + 'static {
     fn may_call(&self, caller: &PeerIdentity, path: &str) -> Result<(), Failure> {
         let _ = (caller, path);
         Ok(())
+    }
+
+    /// Unstable. Returns a future that the request must pass before its message is decoded, if there is one.
+    #[doc(hidden)]
+    fn wait_for_turn(
+        &self,
+        _path: &str,
+        _headers: &HeaderMap,
+    ) -> Option<BoxFuture<'static, Result<(), Failure>>> {
+        None
     }
 
     /// Returns the maximum number of concurrent connections for `caller`, or `None` if only the node-wide

@@ -63,7 +63,10 @@ impl<S> Layer<S> for AuthorizationLayer {
 
 impl<S> Service<Request<Body>> for AuthorizationService<S>
 where
-    S: Service<Request<Body>, Response = Response<Body>, Future: Send + 'static, Error: Send + 'static>,
+    S: Service<Request<Body>, Response = Response<Body>, Future: Send + 'static, Error: Send + 'static>
+        + Clone
+        + Send
+        + 'static,
 {
     type Response = Response<Body>;
     type Error = S::Error;
@@ -93,7 +96,19 @@ where
                     None => limit_request_body(&mut request, None),
                 }
                 request.extensions_mut().insert(identity);
-                Either::Right(self.inner.call(request))
+                let turn = self.admission_policy.wait_for_turn(request.uri().path(), request.headers());
+                // Only the original is known to be ready.
+                let clone = self.inner.clone();
+                let mut inner = std::mem::replace(&mut self.inner, clone);
+                let spawner = self.spawner.clone();
+                Either::Right(async move {
+                    if let Some(turn) = turn
+                        && let Err(failure) = turn.await
+                    {
+                        return Ok(reject_request(request.into_body(), failure, &*spawner));
+                    }
+                    inner.call(request).await
+                })
             }
             Err(failure) => {
                 Either::Left(ready(Ok(reject_request(request.into_body(), failure, &*self.spawner))))

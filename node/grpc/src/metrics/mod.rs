@@ -1,5 +1,6 @@
 //! The node's Prometheus metrics. A test checks them against the list in `docs/reference/metrics.md`.
 
+mod admission;
 mod backup;
 mod in_sync;
 mod oidc;
@@ -43,6 +44,7 @@ impl Metrics {
         self.add_storage_metrics(&mut page, &stats).await;
         self.add_backup_metrics(&mut page).await;
         self.add_replication_metrics(&mut page, &membership);
+        self.add_admission_metrics(&mut page);
         self.add_in_sync_metrics(&mut page, &membership);
         self.add_settings_metrics(&mut page, &membership);
         self.add_node_metrics(&mut page, &membership);

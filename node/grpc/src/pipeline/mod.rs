@@ -17,13 +17,13 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, Stream, StreamExt};
 use prost::Message;
-use sojourn_base::status::Reason;
 use sojourn_base::transport::StreamMemoryTracker;
 use sojourn_model::session::{DecodeError, Key};
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_service::access::Caller;
 use sojourn_service::coordinator::{LiveSessionRecord, ReadResult};
+use sojourn_service::internal::admission::{AdmissionGate, Lane, Turn};
 use sojourn_service::service::RequestSource;
 use tokio::time::Sleep;
 use tonic::Status;
@@ -123,6 +123,9 @@ where
     unstarted_requests: RequestQueue,
     /// The monotonic time at which the current turn began, or `None` between turns.
     turn_started_at: Option<Duration>,
+    /// Whether the admission gate has granted the current turn.
+    is_admitted: bool,
+    awaited_turn: Option<Turn>,
     /// The monotonic time at which the first turn ended that left responses in `response_batch`.
     responses_held_since: Option<Duration>,
     held_request_timer: Option<Pin<Box<Sleep>>>,
@@ -160,6 +163,8 @@ where
             shutdown_listener,
             memory_meter: None,
             turn_started_at: None,
+            is_admitted: false,
+            awaited_turn: None,
             responses_held_since: None,
             held_request_timer: None,
             response_batch,
@@ -197,6 +202,25 @@ where
             || !self.handler.coordinator.engine.has_disk_backlog()
             || queue.is_oldest_a_logout()
             || queue.has_oldest_waited_too_long(now)
+    }
+
+    /// Returns whether the admission gate lets the stream take its next request. A rejection needs no turn.
+    fn poll_gate(&mut self, cx: &mut Context<'_>, now: Duration) -> bool {
+        let queue = &self.unstarted_requests;
+        if self.is_admitted
+            || self.request_source == RequestSource::Peer
+            || queue.has_oldest_waited_too_long(now)
+        {
+            return true;
+        }
+        let gate = &self.handler.coordinator.gate;
+        if self.awaited_turn.is_none() && !gate.try_enter() {
+            let lane = if queue.is_oldest_a_logout() { Lane::Urgent } else { Lane::Existing };
+            self.awaited_turn = Some(gate.enqueue(lane, None));
+        }
+        self.awaited_turn.take_if(|turn| Pin::new(turn).poll(cx).is_ready());
+        self.is_admitted = self.awaited_turn.is_none();
+        self.is_admitted
     }
 
     fn take_response_message(&mut self) -> Option<R::Message> {
@@ -239,8 +263,8 @@ where
         let handler = &self.handler;
         let (method, namespace) = convert::take_method_and_namespace(&mut call);
         if has_waited_too_long {
-            let failure =
-                Failure::new(Reason::Overloaded, "this node is overloaded; the request was not run");
+            handler.coordinator.gate.record_overload(now);
+            let failure = AdmissionGate::rejection();
             return Some(with_id(convert::error_reply(
                 handler.request_service.record_rejection(method, failure),
             )));
@@ -302,6 +326,7 @@ where
             }
             let now = this.handler.coordinator.env.clock.monotonic();
             let is_new_turn = this.turn_started_at.is_none();
+            this.is_admitted &= !is_new_turn;
             let turn_ends_at = *this.turn_started_at.get_or_insert(now) + TURN_DURATION;
             if now >= turn_ends_at && !this.unstarted_requests.is_empty() {
                 let held_since = *this.responses_held_since.get_or_insert(now);
@@ -322,6 +347,12 @@ where
             if !this.may_take_next_request(in_flight_max, now) {
                 this.turn_started_at = None;
                 break;
+            }
+            if !this.poll_gate(cx, now) {
+                this.turn_started_at = None;
+                return this
+                    .take_response_message()
+                    .map_or(Poll::Pending, |message| Poll::Ready(Some(Ok(message))));
             }
             if let Some(reply) = this.start_next_request(cx, now) {
                 this.response_batch.push(reply);

@@ -10,13 +10,10 @@ use std::time::Duration;
 
 use sojourn_base::transport::{BufferMemoryGuard, StreamMemoryTracker};
 use sojourn_proto::session::v1 as pb;
+use sojourn_service::internal::admission::BACKLOG_TIMEOUT_DIVISOR;
 
 /// No further message is read once the queued messages have this size. Flow control then slows the client down.
 const READ_AHEAD_BYTES_MAX: usize = 1 << 20;
-
-/// A request may spend its timeout divided by this value in the queue. The rest is needed to run it, and for
-/// the queues of the client and the network.
-const QUEUE_TIME_DIVISOR: u32 = 4;
 
 #[derive(Default)]
 pub(super) struct RequestQueue {
@@ -79,7 +76,7 @@ impl RequestQueue {
     pub(super) fn has_oldest_waited_too_long(&self, now: Duration) -> bool {
         let Some(message) = self.messages.front() else { return false };
         let Some(request) = message.requests.as_slice().first() else { return false };
-        let allowed = Duration::from_millis(request.timeout_ms.into()) / QUEUE_TIME_DIVISOR;
+        let allowed = Duration::from_millis(request.timeout_ms.into()) / BACKLOG_TIMEOUT_DIVISOR;
         request.timeout_ms > 0
             && now.saturating_sub(message.arrived_at) > allowed
             && !self.is_oldest_a_logout()

@@ -72,6 +72,7 @@ impl HttpServer {
         self.access_control.check_method_access(&client.identity(), request.uri().path())?;
         let headers = grpc_headers(request.headers())?;
         let body = connection.read_body(request.body_mut(), self.limits.message_bytes_max).await?;
+        self.wait_for_turn(request.uri().path(), &headers).await?;
         let message = codec.decode_request(method.input(), &body)?;
         drop(body);
         let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();

@@ -14,6 +14,7 @@ use sojourn_base::rate_limiter::RateLimiter;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_config::internal::GatewaySettings;
 use sojourn_grpc::AdmittedSession;
+use sojourn_service::internal::admission::Lane;
 use sojourn_service::service::RequestPermit;
 
 use self::cookie::SessionCookies;
@@ -68,6 +69,7 @@ impl HttpServer {
         headers: &HeaderMap,
     ) -> Result<AdmittedSession, Failure> {
         let client = self.authenticate(connection, headers.get(API_KEY_HEADER).map(HeaderValue::as_bytes))?;
+        self.request_service.wait_for_turn(Lane::Existing, None).await?;
         let permit = self.operations.acquire_gateway_permit(&client.caller, &gateway.config)?;
         let cookies = SessionCookies::find(headers, &gateway.config.cookie, gateway.config.cookie_format)
             .ok_or_else(Failure::not_found)?;

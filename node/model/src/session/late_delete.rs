@@ -11,7 +11,7 @@ use super::{Dot, Origin, Partition, ReplicaId, Session, SessionState};
 use crate::step::REDIS_DELETE_REASON;
 
 /// The code of the logout rule `always`. Under the other rules, a delete is a logout, which must win.
-pub(super) const NO_LOGOUT_RULE_CODE: u8 = 1;
+pub const NO_LOGOUT_RULE_CODE: u8 = 1;
 
 /// A region that serves with a majority. Its members have every delete that it has acknowledged.
 #[derive(Debug, Default)]

@@ -1,11 +1,12 @@
 //! A client connection: its state, and the loop that receives commands and sends replies.
 
+mod admission;
+mod backlog;
 mod closing;
 mod dispatch;
 mod key_commands;
 mod login;
 mod pipeline;
-mod shedding;
 mod waiting_command;
 
 use std::future::poll_fn;
@@ -20,6 +21,8 @@ use sojourn_base::transport::BufferMemoryGuard;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
+use self::admission::Admission;
+use self::backlog::Backlog;
 pub(super) use self::closing::handshake_deadline;
 use self::closing::{CloseCondition, CloseSchedule, IDLE_TIME_MIN, discard_input};
 use self::key_commands::ActionAfterCommandBatch;
@@ -30,7 +33,6 @@ use super::channels::Subscriber;
 use super::client::{ClientContext, SharedServerState};
 use super::commands::MultiExecState;
 use super::listener::EstablishedConnection;
-use super::overload::Backlog;
 use super::protocol::{CommandLimits, CommandReader, ProtocolVersion, Reply};
 
 /// The command size limits for a client that has not authenticated yet, as in Redis.
@@ -160,6 +162,7 @@ impl Connection {
         disconnect: &CancellationToken,
     ) {
         let mut reader = CommandReader::default();
+        let mut admission = Admission::default();
         let mut backlog = Backlog::default();
         let clock = self.client_context.server_state.env.clock.clone();
         let queue_timeout = self.client_context.server_state.key_service.settings().queue_timeout;
@@ -170,8 +173,8 @@ impl Connection {
         let mut eviction = pin!(evicted.cancelled());
         loop {
             let has_commands = !self.is_closing && self.try_parse_commands(&mut reader);
-            if has_commands && self.may_start_command() {
-                if self.shed_late_commands(&mut reader, &mut backlog) {
+            if has_commands && self.may_start_command() && !admission.is_waiting() {
+                if !self.admit(&mut admission, &mut reader, &mut backlog) {
                     continue;
                 }
                 match self.start_command_batch(&mut reader) {
@@ -179,7 +182,10 @@ impl Connection {
                     // Let other connections run their pending commands first, so that all replies are sent
                     // together. Waking a client separately for each of its connections would cost a tenth of
                     // a pipeline's time.
-                    ActionAfterCommandBatch::YieldToOtherTasks => tokio::task::yield_now().await,
+                    ActionAfterCommandBatch::YieldToOtherTasks => {
+                        admission = Admission::Outside;
+                        tokio::task::yield_now().await;
+                    }
                     ActionAfterCommandBatch::DispatchSingleCommand => {
                         self.dispatch_command(reader.pop_command()).await;
                         // Yield periodically, because a pipeline of commands that never wait would otherwise
@@ -206,7 +212,9 @@ impl Connection {
             }
             self.update_buffer_memory_usage(&reader);
             let has_room = !self.is_closing && self.may_start_command();
-            if has_commands && has_room {
+            if !has_commands {
+                admission = Admission::Outside;
+            } else if has_room && !admission.is_waiting() {
                 continue;
             }
             let may_run_commands = self.is_authenticated();
@@ -227,7 +235,8 @@ impl Connection {
             // backpressure.
             tokio::select! {
                 is_open = self.pipeline.wait_for_next_replies(), if is_waiting => self.is_closing |= !is_open,
-                received_bytes = receive, if has_room => self.is_closing = received_bytes == 0,
+                () = admission.wait(), if admission.is_waiting() => {}
+                received_bytes = receive, if has_room && !has_commands => self.is_closing = received_bytes == 0,
                 message = next_pubsub_message(&mut self.subscriber), if has_room => match message {
                     Some(message) => message.encode(self.protocol_version, &mut self.pipeline.staged_replies),
                     None => return,

@@ -35,6 +35,7 @@ use sojourn_service::service::keys::{CommandHandlerOutcome, KeyRequestContext, R
 pub(super) use content::{HashFields, KeyContent, ScoredMembers, SetMembers};
 pub(super) use key::KeyInTransaction;
 pub(super) use plan::{AFTER_DELETE_RULES_BY_STORED_CODE, CommitEffects, WritePlanner};
+pub(super) use principal::extract_principal_from_value;
 pub(super) use read_history::RecentlyReadKeys;
 pub(super) use shards::{MemberScope, ScoreRange, ShardId, Shards};
 pub(super) use spring::{is_expiration_set, is_expiry_trigger, is_logout_field};

@@ -141,6 +141,7 @@ impl FrameReader<'_> {
                 self.queue(OrderedFrame::ReceiptRequest(request), bytes);
             }
             InboundFrame::Command(frame) => self.context.handle_command_frame(self.peer, self.link_id, frame),
+            InboundFrame::ResourceUsage(usage) => self.context.record_resource_usage(self.peer, usage),
             InboundFrame::Region(message) => {
                 if let RegionMessage::InSync(Message::Report(report)) = &message
                     && report.faults.get(&self.peer) == Some(&NodeFault::Stopped)

@@ -148,6 +148,8 @@ impl ReplicationContext {
                 peer_data_format,
                 outgoing_sender,
                 close_token,
+                sent_usage: pb::ResourceUsage::default(),
+                received_usage: pb::ResourceUsage::default(),
                 held_messages: Vec::new(),
                 may_hold_ack: false,
                 last_response_at: Duration::ZERO,

@@ -22,6 +22,7 @@ mod push;
 mod region_access;
 mod region_wire;
 pub(crate) mod request_stream;
+mod resource_usage;
 mod send_queue;
 mod sent_bytes;
 mod service;
@@ -138,6 +139,8 @@ struct OpenLink {
     id: u64,
     identity: LinkIdentity,
     peer_data_format: u32,
+    sent_usage: pb::ResourceUsage,
+    received_usage: pb::ResourceUsage,
     outgoing_sender: mpsc::Sender<PeerSendQueueItem>,
     held_messages: Vec<PeerSendQueueItem>,
     /// Whether the last batch that this node sent was unhurried.

@@ -29,6 +29,7 @@ pub(super) enum InboundFrame {
     UnhurriedBatch(Bytes),
     ReceiptRequest(pb::ReceiptRequest),
     Command(CommandFrame),
+    ResourceUsage(pb::ResourceUsage),
     ControlMessage(PeerControlMessage),
     Region(RegionMessage),
 }
@@ -160,6 +161,7 @@ pub(super) fn decode_frame(frame: pb::Frame) -> Result<InboundFrame, FrameError>
         Kind::Receipt(receipt) => return Ok(InboundFrame::Command(CommandFrame::Receipt(receipt))),
         Kind::Verdict(verdict) => return Ok(InboundFrame::Command(CommandFrame::Verdict(verdict))),
         Kind::InSyncReport(report) => return region_wire::decode_report(report).map(InboundFrame::Region),
+        Kind::ResourceUsage(usage) => return Ok(InboundFrame::ResourceUsage(usage)),
         Kind::DigestSamples(message) => {
             return Ok(InboundFrame::Region(RegionMessage::DigestSamples(message.samples)));
         }

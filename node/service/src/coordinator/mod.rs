@@ -94,6 +94,7 @@ pub use {inspect::TokenSubject, principals::GlobalLogoutOutcome};
 pub use crate::compat::coordinator::*;
 
 use self::principals::{ErasureTracker, PrincipalAndPolicyReader};
+use crate::admission::{AdmissionGate, GrowthGuard};
 
 /// The dependencies and settings from which a `Coordinator` is built.
 pub struct CoordinatorDependencies {
@@ -148,6 +149,12 @@ pub struct RequestCoordinator {
     pub counters: Arc<RequestCounters>,
     /// Reports whether this node is ready to serve requests.
     pub readiness: Arc<Readiness>,
+    /// Unstable.
+    #[doc(hidden)]
+    pub gate: Arc<AdmissionGate>,
+    /// Unstable.
+    #[doc(hidden)]
+    pub growth: GrowthGuard,
     /// One permit per in-flight request, up to `api.calls_max`.
     in_flight_request_permits: Semaphore,
     /// The permits that logouts use once `in_flight_request_permits` has none left.
@@ -190,6 +197,8 @@ impl RequestCoordinator {
             replica_client: parts.replicas,
             replica_lookup_service: parts.lookups,
             router: Router::new(parts.membership, parts.replica, parts.region),
+            gate: AdmissionGate::new(parts.env.clone()),
+            growth: GrowthGuard::new(parts.env.clock.clone()),
             env: parts.env,
             in_flight_request_permits: Semaphore::new(parts.config.calls_max),
             logout_permits: Semaphore::new(admission::LOGOUT_SLOT_COUNT as usize),

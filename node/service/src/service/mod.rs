@@ -59,6 +59,7 @@ use self::retries::RetryDetector;
 use self::target::IdHashSecrets;
 use self::tokens::ProviderStatuses;
 use crate::access::AccessControl;
+use crate::admission::watch_resources;
 use crate::coordinator::RequestCoordinator;
 
 /// Serves the session requests of the gRPC and Redis front ends.
@@ -85,6 +86,8 @@ impl SessionRequestService {
     ) -> Self {
         let format_flag_keys = format::spawn_flag_writer(&coordinator, key_secret);
         coordinator.spawn_tombstone_tasks();
+        let watch = watch_resources(coordinator.clone(), replication.clone());
+        coordinator.env.spawn.spawn_worker_until("admission.resources", &coordinator.shutdown_token, watch);
         let session_id_hash_secrets = IdHashSecrets::new(id_keys.session_id_hash_secrets());
         let id_cipher = SessionIdCipher::new(key_secret, coordinator.env.rng.clone());
         let redis_key_service = RedisKeyService::new(RedisKeyServiceDependencies {

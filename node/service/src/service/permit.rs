@@ -2,6 +2,7 @@
 //! module can create one, so a front end cannot skip either check.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use futures::stream::{self, Stream, StreamExt};
 use sojourn_base::status::Failure;
@@ -10,6 +11,7 @@ use sojourn_base::telemetry::RequestMethod;
 use super::SessionRequestService;
 use crate::access::methods::grpc_priority;
 use crate::access::{Caller, Method, Role};
+use crate::admission::Lane;
 use crate::coordinator::RequestPriority;
 
 /// Proof that a request in one namespace has passed its client's access control check and rate limit.
@@ -146,6 +148,12 @@ pub(super) fn end_stream_when_grant_removed<T>(
 }
 
 impl SessionRequestService {
+    /// Unstable. Waits at the admission gate. A front end calls this before it decodes a request.
+    #[doc(hidden)]
+    pub async fn wait_for_turn(&self, lane: Lane, timeout: Option<Duration>) -> Result<(), Failure> {
+        self.coordinator.gate.enter(lane, timeout).await.inspect_err(|failure| self.count_rejection(failure))
+    }
+
     /// Like [`Self::acquire_permit`], for a method that has no latency histogram.
     pub(super) fn acquire_permit_for<'a>(
         &self,

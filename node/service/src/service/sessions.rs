@@ -12,6 +12,7 @@ use super::permit::session_method;
 use super::{
     IdOptions, RequestPermit, RequestSource, SessionRequest, SessionRequestService, SessionResponse,
 };
+use crate::admission::{Growth, Lane};
 use crate::coordinator::{
     self, AttemptError, AttemptResult, Deadline, LiveSessionRecord, RequestContext, RequestedSession,
     SessionOperation,
@@ -55,6 +56,10 @@ impl SessionRequestService {
         if self.retry_detector.write_to_claim(target_session, operation, request.source).is_some() {
             return Err(AttemptError::MustWait(RequestWaitReason::NeedsAsyncHandling));
         }
+        self.coordinator
+            .growth
+            .check(|| growth_of(request))
+            .map_err(|failure| self.record_rejection(method, failure))?;
         let context = RequestContext { namespace, target_session, operation };
         let outcome = match self
             .coordinator
@@ -109,6 +114,7 @@ impl SessionRequestService {
         if method == RequestMethod::Create {
             self.check_quota(permit).map_err(|failure| self.record_rejection(method, failure))?;
         }
+        self.admit(&request, timeout).await.map_err(|failure| self.record_rejection(method, failure))?;
         let entry = Self::begin_audit_log_entry(permit, &request)?;
 
         let started_at = self.coordinator.env.clock.monotonic();
@@ -129,6 +135,16 @@ impl SessionRequestService {
             self.finish_audit_log_entry(permit, entry, &request, &response);
         }
         response
+    }
+
+    /// A creation waits at the gate only now, because its lane depends on its content.
+    async fn admit(&self, request: &SessionRequest, timeout: Option<Duration>) -> Result<(), Failure> {
+        let growth = growth_of(request);
+        if request.method() == RequestMethod::Create && request.source == RequestSource::Client {
+            let lane = if growth == Some(Growth::Login) { Lane::Login } else { Lane::Anonymous };
+            self.coordinator.gate.enter(lane, timeout).await?;
+        }
+        self.coordinator.growth.check(|| growth)
     }
 
     fn check_quota(&self, permit: &RequestPermit<'_>) -> Result<(), Failure> {
@@ -183,6 +199,16 @@ impl SessionRequestService {
         };
         let target = self.locate_session(namespace, &request.session_id);
         !key.is_empty() && target.is_ok_and(|target| self.coordinator.has_applied_write(target, key))
+    }
+}
+
+/// A forwarded request has passed the check at its client's node.
+fn growth_of(request: &SessionRequest) -> Option<Growth> {
+    match request.operation.as_ref().ok().filter(|_| request.source == RequestSource::Client)? {
+        SessionOperation::Create(create) => Some(Growth::of_creation(&create.changes.changes)),
+        SessionOperation::Update(update) => Growth::of_update(&update.requested_update().changes),
+        SessionOperation::Rotate(rotate) => Growth::of_update(&rotate.changes.changes),
+        _ => None,
     }
 }
 

@@ -39,6 +39,7 @@ mod purge;
 mod read;
 mod redating;
 mod remote;
+mod resource_usage;
 mod shared;
 mod skew;
 mod stats;

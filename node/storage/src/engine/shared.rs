@@ -26,6 +26,7 @@ use super::namespace_usage::NamespaceUsageTracker;
 use super::partition::{LogoutAndPolicyChangeFilter, PartitionState};
 use super::remote::deferred::DeferredWriteQueue;
 use super::remote::displaced::DisplacedRecords;
+use super::resource_usage::ResourceUsage;
 use super::stats::EngineMetricCounters;
 use super::write::stalled::StalledWriteQueue;
 
@@ -41,6 +42,8 @@ pub(super) struct SharedPartitionState {
 
 /// The engine's state, which request handlers and background workers share.
 pub(super) struct EngineShared {
+    pub(super) resource_usage: ResourceUsage,
+    pub(super) are_sweeps_hurried: AtomicBool,
     pub(super) store: Arc<dyn Store>,
     pub(super) config: EngineConfig,
     pub(super) decode_limits: DecodeLimits,

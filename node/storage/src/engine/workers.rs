@@ -3,6 +3,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use sojourn_model::session::Partition;
@@ -12,6 +13,7 @@ use super::checkpoint::CheckpointPacing;
 use super::cleanup::release;
 use super::cleanup::schedule::ExpiredRecordSweepSchedule;
 use super::error::EngineError;
+use super::resource_usage::measure_resource_usage;
 use super::shared::EngineShared;
 use super::write::ttl_refresh::release_lazy_writes_when_due;
 
@@ -20,6 +22,7 @@ use super::write::ttl_refresh::release_lazy_writes_when_due;
 const DEFERRED_WRITE_POLL_INTERVAL_MS: u64 = 50;
 /// The number of those checks after which deferred writes from the distant future are dropped.
 const POLLS_PER_DISTANT_WRITE_DROP: u64 = 100;
+const HURRIED_SWEEP_INTERVAL_MS: u64 = 30_000;
 
 impl Engine {
     /// Starts the background workers. Call this once, on the runtime that should run them.
@@ -40,6 +43,7 @@ impl Engine {
             stop,
             release_lazy_writes_when_due(Arc::clone(shared)),
         );
+        spawn.spawn_worker_until("engine resource usage", stop, measure_resource_usage(Arc::clone(shared)));
         let uncleared = shared.partitions_pending_cleanup();
         if !uncleared.is_empty() {
             shared.spawn_worker(
@@ -47,6 +51,12 @@ impl Engine {
                 release::delete_moved_partitions_from_disk(Arc::clone(shared), uncleared),
             );
         }
+    }
+
+    /// Unstable. Sets whether to sweep more often, because some region is short of space.
+    #[doc(hidden)]
+    pub fn hurry_sweeps(&self, is_hurried: bool) {
+        self.shared.are_sweeps_hurried.store(is_hurried, Ordering::Relaxed);
     }
 
     /// Runs a checkpoint, which makes all current state durable. This includes the records that were copied
@@ -179,9 +189,11 @@ async fn apply_future_dated_writes_when_due(shared: Arc<EngineShared>) {
 }
 
 async fn run_sweep_loop(shared: Arc<EngineShared>) {
-    let mut schedule =
-        ExpiredRecordSweepSchedule::new(shared.config.sweep_interval_ms, shared.partition_states.len());
+    let interval_ms = shared.config.sweep_interval_ms;
+    let mut schedules = [interval_ms, interval_ms.min(HURRIED_SWEEP_INTERVAL_MS)]
+        .map(|round_ms| ExpiredRecordSweepSchedule::new(round_ms, shared.partition_states.len()));
     loop {
+        let schedule = &mut schedules[usize::from(shared.are_sweeps_hurried.load(Ordering::Relaxed))];
         let (partition_index, began_ms) = match schedule.next_due_sweep(shared.env.clock.wall_ms()) {
             Ok(due_sweep) => due_sweep,
             Err(wait) => {

@@ -12,6 +12,7 @@ pub mod keys;
 mod log_files;
 mod sim_store;
 mod sled_store;
+pub(crate) mod space;
 
 #[cfg(test)]
 mod contract;
@@ -162,6 +163,12 @@ pub trait Store: Send + Sync + 'static {
 
     /// Returns the free disk space in bytes, or `None` if the store has no space limit.
     fn free_bytes(&self) -> Result<Option<u64>, StoreError> {
+        Ok(None)
+    }
+
+    /// Unstable. Returns how full the disk is, or `None` if the store has no space limit.
+    #[doc(hidden)]
+    fn space(&self) -> Result<Option<space::DiskSpace>, StoreError> {
         Ok(None)
     }
 

@@ -51,7 +51,7 @@ pub(super) fn extract_principal_from_hash_field(bytes: &[u8], path: &[String]) -
 /// Extracts the user name from a serialized value. In JSON, the first of `paths` that leads to a name counts; other
 /// formats use only the first path. Returns an empty string if there is no user, and `None` if there is no path or
 /// the value cannot be parsed.
-pub(super) fn extract_principal_from_value(bytes: &[u8], paths: &[impl AsRef<[String]>]) -> Option<String> {
+pub(crate) fn extract_principal_from_value(bytes: &[u8], paths: &[impl AsRef<[String]>]) -> Option<String> {
     let path = paths.first()?.as_ref();
     let bytes = strip_cache_wrapper(bytes);
     match path {

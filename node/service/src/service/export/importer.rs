@@ -11,6 +11,7 @@ use sojourn_proto::export::v1 as pb;
 use sojourn_storage::engine::CommittedWrite;
 
 use super::tag::RecordAuthenticator;
+use crate::admission::Growth;
 use crate::coordinator::{
     Deadline, DenialReason, PrincipalName, RequestedSession, ResolvedWriteOptions, check_namespace,
 };
@@ -48,6 +49,7 @@ impl SessionRequestService {
                 cluster could not look them up by session ID";
             return Err(Failure::new(Reason::ForeignClusterKey, message));
         }
+        self.coordinator.growth.check(|| Some(Growth::Update))?;
         let lineage = <[u8; 16]>::try_from(&request.lineage[..]);
         let exporting_cluster =
             lineage.map_err(|_| Failure::invalid_field("lineage", "the 16-byte value from the export"))?;

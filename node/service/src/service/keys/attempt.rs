@@ -238,6 +238,7 @@ impl RedisFastPathContext<'_> {
                 service.make_reply_wait_for_last_write(key, unacknowledged);
                 return Ok(RequestMethod::Get);
             };
+            service.check_growth(std::iter::once(&write))?;
             let method = metrics_label_for_write(&write);
             let entry = match requester {
                 Requester::Client(permit) => service.authorize_write(permit, key, &write)?,

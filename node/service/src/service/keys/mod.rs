@@ -21,6 +21,7 @@
 //! | `scan`, `statistics`, `maintenance` | Operations on whole databases. |
 
 mod accounting;
+mod admission;
 mod attempt;
 pub(crate) mod commands;
 mod forwarding;

@@ -100,6 +100,8 @@ impl Engine {
             tombstone_collection_until_ms: AtomicU64::new(u64::MAX),
             logouts_applied_until_ms: AtomicU64::new(0),
             redated_record_count: AtomicU64::new(0),
+            resource_usage: Default::default(),
+            are_sweeps_hurried: Default::default(),
             repair_history: Default::default(),
             is_upgrade_finalized: Default::default(),
             ended_session_cache: EndedSessionCache::new(config.final_bytes_max, config.partition_count),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::engine::shared::EngineShared;
 use crate::engine::{Engine, EngineConfig};
+use crate::store::space::DiskSpace;
 
 /// Startup reads the whole log, so it grows automatically only up to this size.
 const AUTOMATIC_BYTES_MAX: u64 = 2 << 30;
@@ -15,6 +16,9 @@ const INDEX_MEMORY_DIVISOR: u64 = 16;
 const INDEX_BYTES_PER_BLOCK: u64 = 192;
 /// An entry has about 128 bytes or more, and needs about 4 bytes of index memory.
 const LOG_BYTES_PER_INDEX_BYTE: u64 = 32;
+/// The log shrinks to keep the disk usage below this, down to the disk's size divided by `SHRUNK_LOG_DIVISOR`.
+const DISK_PERCENT_MAX: u64 = 65;
+const SHRUNK_LOG_DIVISOR: u64 = 32;
 /// The write rate is averaged over one to two such periods.
 const RATE_PERIOD: Duration = Duration::from_secs(300);
 
@@ -84,6 +88,13 @@ impl Usage {
     }
 }
 
+fn affordable_bytes(space: DiskSpace, log_bytes: u64) -> u64 {
+    let other_bytes = space.used_bytes.saturating_sub(log_bytes);
+    (space.capacity_bytes / 100 * DISK_PERCENT_MAX)
+        .saturating_sub(other_bytes)
+        .max(space.capacity_bytes / SHRUNK_LOG_DIVISOR)
+}
+
 impl Engine {
     /// Unstable. Lets the log exceed `log_disk_bytes_max` while disk space and memory are plentiful. Call this before
     /// starting the workers. Blocks on disk I/O.
@@ -114,12 +125,19 @@ impl EngineShared {
     pub(in crate::engine) fn update_log_limit(&self) -> u64 {
         let may_grow = self.log_capacity.lock().may_grow;
         let usage = may_grow.then(|| self.measure_usage()).flatten();
+        let space = self.store.space().ok().flatten();
+        let log_bytes = self.log.disk_and_unwritten_bytes().0;
         let sample = self.sample_log_rate();
         let mut capacity = self.log_capacity.lock();
         capacity.add_sample(sample);
         if let Some(usage) = usage {
             let automatic_bytes = usage.automatic_limit_bytes(self.config.cache_bytes_max() as u64);
             capacity.limit_bytes = automatic_bytes.max(self.config.log_disk_bytes_max);
+        } else if !may_grow {
+            capacity.limit_bytes = self.config.log_disk_bytes_max;
+        }
+        if let Some(space) = space {
+            capacity.limit_bytes = capacity.limit_bytes.min(affordable_bytes(space, log_bytes));
         }
         capacity.limit_bytes
     }

@@ -23,6 +23,7 @@ use sojourn_base::env::{Rng, SharedRng};
 use zeroize::Zeroizing;
 
 use super::keys::{DataKeySalts, StoreMetadataValue, WrappedKeys};
+use super::space::DiskSpace;
 use super::{Batch, BatchParts, KeyValuePair, PurgeProgress, Store, StoreError, Tree};
 pub use disk_key::DiskKeys;
 
@@ -206,6 +207,10 @@ impl Store for EncryptedStore {
 
     fn disk_bytes(&self) -> Result<u64, StoreError> {
         self.inner.disk_bytes()
+    }
+
+    fn space(&self) -> Result<Option<DiskSpace>, StoreError> {
+        self.inner.space()
     }
 
     fn free_bytes(&self) -> Result<Option<u64>, StoreError> {

@@ -181,6 +181,11 @@ impl DataDirectory {
         fs4::available_space(&self.path).map_err(io_error_mapper("checking free disk space"))
     }
 
+    /// Returns 0 if there is no such database.
+    pub(super) fn database_bytes(&self, role: DatabaseRole) -> u64 {
+        directory_bytes(&self.database_path(role)).unwrap_or(0)
+    }
+
     /// Returns the total size of all files in the directory, in bytes.
     pub(super) fn total_bytes(&self) -> Result<u64, StoreError> {
         directory_bytes(&self.path).map_err(io_error_mapper("measuring the data directory"))

@@ -11,13 +11,17 @@ use super::directory::DatabaseRole;
 use super::purge::PurgeStage;
 use super::segments::{CleaningRound, Relocation, SegmentWriter};
 use super::{SledStore, StoreConfig};
-use crate::store::StoreError;
 use crate::store::files::remove_if_present;
+use crate::store::{Store, StoreError};
 
 /// A compaction shrinks the segments to this share of the size at which the next one starts.
 const TARGET_SHARE_OF_LIMIT: f64 = 0.9;
 /// How far the database must exceed its compacted size, so that data that compacts poorly is not copied repeatedly.
 const GROWTH_SINCE_COMPACTION_MIN: f64 = 1.5;
+
+/// From this disk usage, outdated data may take only the disk's size divided by `SCARCE_SPACE_WASTE_DIVISOR`.
+const SCARCE_SPACE_PERCENT: u32 = 70;
+const SCARCE_SPACE_WASTE_DIVISOR: u64 = 20;
 
 /// The unused space that sled's file may have, in addition to as much as the segments use.
 const UNUSED_FILE_BYTES_MAX: u64 = 16 << 20;
@@ -57,6 +61,8 @@ fn size_limit(live_bytes: u64, compacted_disk_bytes: u64, config: &StoreConfig) 
 pub(super) struct MaintenanceState {
     pub(super) round: Option<CleaningRound>,
     relocation: Option<Relocation>,
+    /// How far the segments exceeded the live data after the last compaction for scarce space. It can free no more.
+    overhead_bytes: u64,
     /// Other maintenance waits for a purge, which also compacts and shrinks the database.
     pub(super) purge: Option<PurgeStage>,
 }
@@ -70,6 +76,9 @@ impl SledStore {
         }
         if state.round.is_none() {
             state.round = self.write(|writer| Ok(self.plan_round(writer)))?;
+        }
+        if state.round.is_none() {
+            state.round = self.plan_round_for_scarce_space(&mut state.overhead_bytes);
         }
         if state.round.is_none() {
             return self.shrink_file(&mut state).map_err(|error| self.fail_database(error));
@@ -95,6 +104,20 @@ impl SledStore {
         let target_bytes = size_limit(live_bytes, compacted_bytes, &self.config) * TARGET_SHARE_OF_LIMIT;
         let is_due = should_compact(writer.stored_bytes(), live_bytes, compacted_bytes, &self.config);
         is_due.then(|| CleaningRound::new(writer, target_bytes as u64))
+    }
+
+    fn plan_round_for_scarce_space(&self, overhead_bytes: &mut u64) -> Option<CleaningRound> {
+        let space = self.space().ok()??;
+        let writer = self.segments.writer();
+        let excess_bytes = writer.stored_bytes().saturating_sub(self.segments.live_bytes());
+        *overhead_bytes = excess_bytes.min(*overhead_bytes);
+        let is_due = space.used_percent() >= SCARCE_SPACE_PERCENT
+            && excess_bytes - *overhead_bytes > space.capacity_bytes / SCARCE_SPACE_WASTE_DIVISOR;
+        is_due.then(|| {
+            // The next call lowers this to the round's result.
+            *overhead_bytes = excess_bytes;
+            CleaningRound::new(&writer, 0)
+        })
     }
 
     /// Returns space to the file system after most of the data was deleted.

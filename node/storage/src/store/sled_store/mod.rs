@@ -39,6 +39,7 @@ use self::recovery::log_range::LogRangeFile;
 use self::segments::{SegmentLog, SegmentWriter, StoredValue};
 use super::keys::{FormatVersion, StoreMetadataValue};
 use super::log_files::LogFiles;
+use super::space::DiskSpace;
 use super::{Batch, BatchParts, KeyValuePair, PurgeProgress, Store, StoreConfig, StoreError, Tree};
 
 /// A persistent store in one data directory, based on sled.
@@ -252,6 +253,15 @@ impl Store for SledStore {
 
     fn disk_bytes(&self) -> Result<u64, StoreError> {
         self.directory.total_bytes()
+    }
+
+    fn space(&self) -> Result<Option<DiskSpace>, StoreError> {
+        let stored_bytes = self.segments.writer().stored_bytes();
+        // sled cannot fill its extents completely.
+        let reusable_bytes = self.segments.file_bytes()?.saturating_sub(stored_bytes + stored_bytes / 4);
+        // The copy that a purge writes is temporary, and starts only if it fits.
+        let reusable_bytes = reusable_bytes + self.directory.database_bytes(DatabaseRole::Unfinished);
+        Ok(Some(DiskSpace::new(self.disk_bytes()?, reusable_bytes, self.directory.free_bytes()?)))
     }
 
     fn free_bytes(&self) -> Result<Option<u64>, StoreError> {

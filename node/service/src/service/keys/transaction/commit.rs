@@ -33,6 +33,7 @@ impl Transaction<'_> {
         statuses: &[RedisKeyStatus],
         mut writes: Vec<(usize, RedisKeyWrite)>,
     ) -> Result<PartitionOwnerResponse, Failure> {
+        self.service.check_growth(writes.iter().map(|(_, write)| write))?;
         let mut moved = MovedLogins::new();
         if writes.iter().any(|(_, write)| imported_login(write).is_some()) {
             moved =

@@ -1,17 +1,14 @@
-//! Decides when commands have waited so long that rejecting them serves their clients better.
+//! Measures how long pipelined commands have waited.
 //!
 //! Redis commands have no deadline, and a socket does not reveal their age. Only the time in the receive buffer is
 //! known, so a connection with a backlog reads ever larger parts of it.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
-/// With fewer, the backlog may be that of a bulk load, which wants backpressure instead of errors.
-const LATE_CONNECTIONS_MIN: usize = 4;
-/// During overload, a command is late after this fraction of the timeout. It may have spent as long in the socket.
-const SHEDDING_TIMEOUT_DIVISOR: u32 = 4;
+use sojourn_service::internal::admission::BACKLOG_TIMEOUT_DIVISOR;
+
 /// A read of this size may have emptied a full TCP window, behind which the sender has more.
 const FULL_WINDOW_BYTES_MIN: usize = 32 << 10;
 const READ_AHEAD_BYTES_MAX: usize = 2 << 20;
@@ -32,7 +29,7 @@ impl Backlog {
     /// about twice what the node serves within `timeout`.
     pub(super) fn read_ahead_bytes(&self, now: Duration, timeout: Duration) -> usize {
         let is_lasting =
-            self.full_since.is_some_and(|since| now >= since + timeout / SHEDDING_TIMEOUT_DIVISOR);
+            self.full_since.is_some_and(|since| now >= since + timeout / BACKLOG_TIMEOUT_DIVISOR);
         if !is_lasting || timeout.is_zero() {
             return 0;
         }
@@ -56,7 +53,7 @@ impl Backlog {
     #[inline]
     pub(super) fn long_wait(&self, now: Duration, timeout: Duration) -> Option<Duration> {
         let wait = now.saturating_sub(self.received_at);
-        (!timeout.is_zero() && wait >= timeout / SHEDDING_TIMEOUT_DIVISOR).then_some(wait)
+        (!timeout.is_zero() && wait >= timeout / BACKLOG_TIMEOUT_DIVISOR).then_some(wait)
     }
 
     pub(super) fn on_shed(&mut self, now: Duration) {
@@ -69,75 +66,11 @@ impl Backlog {
     }
 }
 
-/// Distinguishes lasting overload from a single stall, such as a failover.
-#[derive(Default)]
-pub(super) struct OverloadDetector {
-    /// The connections that were last late, and when, oldest first.
-    late_connections: VecDeque<(i64, Duration)>,
-    /// Since when enough connections have been late.
-    congested_since: Option<Duration>,
-    is_overloaded: bool,
-}
-
-impl OverloadDetector {
-    /// Returns whether to reject the commands of a connection that has a [`Backlog::long_wait`].
-    pub(super) fn should_shed(
-        &mut self,
-        connection: i64,
-        wait: Duration,
-        now: Duration,
-        timeout: Duration,
-    ) -> bool {
-        self.late_connections.retain(|(_, late_at)| now < *late_at + timeout * 2);
-        if self.late_connections.len() < LATE_CONNECTIONS_MIN {
-            self.congested_since = None;
-            self.is_overloaded = false;
-        }
-        if !self.is_overloaded && wait < timeout {
-            return false;
-        }
-        self.late_connections.retain(|(id, _)| *id != connection);
-        self.late_connections.push_back((connection, now));
-        if let Some(excess) = self.late_connections.len().checked_sub(LATE_CONNECTIONS_MIN) {
-            self.late_connections.drain(..excess);
-            self.is_overloaded = now >= *self.congested_since.get_or_insert(now) + timeout;
-        }
-        self.is_overloaded
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     const TIMEOUT: Duration = Duration::from_secs(1);
-
-    fn count_rejections(
-        detector: &mut OverloadDetector,
-        connections: i64,
-        wait_ms: u64,
-        times_ms: std::ops::Range<u64>,
-    ) -> usize {
-        let ms = Duration::from_millis;
-        times_ms
-            .filter(|at| detector.should_shed(*at as i64 % connections, ms(wait_ms), ms(*at), TIMEOUT))
-            .count()
-    }
-
-    #[test]
-    fn bulk_loads_failovers_and_deep_pipelines_are_not_overload() {
-        assert_eq!(count_rejections(&mut OverloadDetector::default(), 3, 9_000, 0..20_000), 0);
-        assert_eq!(count_rejections(&mut OverloadDetector::default(), 50, 1_900, 0..900), 0);
-        assert_eq!(count_rejections(&mut OverloadDetector::default(), 50, 900, 0..20_000), 0);
-    }
-
-    #[test]
-    fn lasting_overload_lowers_the_timeout_until_it_ends() {
-        let mut detector = OverloadDetector::default();
-        assert_eq!(count_rejections(&mut detector, 8, 1_000, 0..1_103), 100);
-        assert_eq!(count_rejections(&mut detector, 8, 250, 2_000..9_000), 7_000);
-        assert_eq!(count_rejections(&mut detector, 8, 900, 11_000..20_000), 0);
-    }
 
     #[test]
     fn shedding_continues_until_the_socket_is_empty() {

@@ -1,0 +1,217 @@
+//! The gate at which clients' requests wait for CPU time.
+//!
+//! The runtime runs tasks in the order in which they wake, so thousands of connections would delay leases and probes until
+//! a busy node looked dead. The gate hands out a limited number of *turns*, and then lets every other runnable task run
+//! once. That is a *round*. The number adapts so that rounds stay short.
+//!
+//! A turn is one request, or a brief batch of pipelined ones. Nothing is returned afterward, so requests that wait for a
+//! disk or another region cannot block the gate. Peers' requests need no turn, because their own node has admitted them.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use sojourn_base::env::Environment;
+use sojourn_base::status::{Failure, Reason};
+use tokio::sync::oneshot;
+
+use super::backlogs::LateConnections;
+use super::queues::{Lane, Queues, Waiting};
+
+/// Renewing a lease takes about six rounds.
+const ROUND_DURATION_TARGET: Duration = Duration::from_millis(4);
+const TURNS_PER_ROUND_MIN: u32 = 2;
+/// A tokio worker queues 256 tasks, and moves any excess to a queue that it rarely checks.
+const TURNS_PER_ROUND_MAX: u32 = 128;
+const REJECTIONS_PER_TURN_MAX: u32 = 8;
+/// How long a request may wait, unless its timeout is shorter than twice this.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long after a rejection the node reports that it is overloaded.
+const OVERLOAD_REPORT_DURATION: Duration = Duration::from_secs(10);
+
+/// Paces the requests of all front ends.
+pub struct AdmissionGate {
+    env: Environment,
+    /// Zero while any request waits.
+    free_turns: AtomicU32,
+    state: Mutex<GateState>,
+}
+
+struct GateState {
+    /// Dropping a sender rejects its request.
+    queues: Queues<oneshot::Sender<()>>,
+    turns_per_round: u32,
+    is_dispatching: bool,
+    late_connections: LateConnections,
+    overloaded_until: Duration,
+}
+
+/// A place in a queue. It resolves to `OVERLOADED` if the request has waited too long.
+pub struct Turn(oneshot::Receiver<()>);
+
+impl Future for Turn {
+    type Output = Result<(), Failure>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.0).poll(cx).map_err(|_| AdmissionGate::rejection())
+    }
+}
+
+impl AdmissionGate {
+    pub(crate) fn new(env: Environment) -> Arc<Self> {
+        let state = GateState {
+            queues: Queues::new(),
+            turns_per_round: TURNS_PER_ROUND_MAX,
+            is_dispatching: false,
+            late_connections: LateConnections::default(),
+            overloaded_until: Duration::ZERO,
+        };
+        Arc::new(Self { env, free_turns: AtomicU32::new(TURNS_PER_ROUND_MAX), state: Mutex::new(state) })
+    }
+
+    /// Returns the error for a request that has waited too long.
+    #[must_use]
+    pub fn rejection() -> Failure {
+        Failure::new(Reason::Overloaded, "this node is overloaded; the request was not run")
+    }
+
+    /// Takes a turn if one is free.
+    #[inline]
+    pub fn try_enter(&self) -> bool {
+        self.free_turns
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |turns| turns.checked_sub(1))
+            .is_ok()
+    }
+
+    /// Waits for a turn.
+    ///
+    /// # Errors
+    /// The request has used up half of its `timeout`, or has waited for a second.
+    pub async fn enter(self: &Arc<Self>, lane: Lane, timeout: Option<Duration>) -> Result<(), Failure> {
+        if self.try_enter() {
+            return Ok(());
+        }
+        self.enqueue(lane, Some(timeout.map_or(WAIT_MAX, |timeout| WAIT_MAX.min(timeout / 2)))).await
+    }
+
+    /// Queues a request after [`Self::try_enter`] has failed. Even a hopeless one waits, because a quick rejection would
+    /// only make its connection send the next.
+    pub fn enqueue(self: &Arc<Self>, lane: Lane, wait_max: Option<Duration>) -> Turn {
+        let (request, turn) = oneshot::channel();
+        let since = self.env.clock.monotonic();
+        let deadline = wait_max.filter(|_| lane != Lane::Urgent).map_or(Duration::MAX, |wait| since + wait);
+        let mut state = self.state.lock();
+        self.free_turns.store(0, Ordering::Relaxed);
+        state.queues.push(lane, Waiting { request, since, deadline });
+        if !std::mem::replace(&mut state.is_dispatching, true) {
+            self.env.spawn.spawn("admission.gate", Box::pin(self.clone().dispatch(since)));
+        }
+        Turn(turn)
+    }
+
+    /// Returns whether to reject commands that have waited for `wait` in their connection.
+    pub fn rejects_backlog(&self, connection: i64, wait: Duration, timeout: Duration) -> bool {
+        let now = self.env.clock.monotonic();
+        let is_late = self.state.lock().late_connections.should_shed(connection, wait, now, timeout);
+        if is_late {
+            self.record_overload(now);
+        }
+        is_late
+    }
+
+    /// Records that a pipelined request was rejected for its wait.
+    pub fn record_overload(&self, now: Duration) {
+        self.state.lock().overloaded_until = now + OVERLOAD_REPORT_DURATION;
+    }
+
+    /// Returns whether a request was rejected recently.
+    pub fn is_overloaded(&self) -> bool {
+        self.env.clock.monotonic() < self.state.lock().overloaded_until
+    }
+
+    /// Returns how long the oldest request has waited.
+    pub fn queue_delay(&self) -> Duration {
+        let since = self.state.lock().queues.oldest_arrival();
+        since.map_or(Duration::ZERO, |since| self.env.clock.monotonic().saturating_sub(since))
+    }
+
+    async fn dispatch(self: Arc<Self>, mut round_started_at: Duration) {
+        loop {
+            let_other_tasks_run().await;
+            let now = self.env.clock.monotonic();
+            let mut state = self.state.lock();
+            state.adapt_to_round(now.saturating_sub(std::mem::replace(&mut round_started_at, now)));
+            let unused_turns = state.hand_out_turns(now);
+            if state.queues.oldest_arrival().is_none() {
+                state.is_dispatching = false;
+                return self.free_turns.store(unused_turns, Ordering::Relaxed);
+            }
+        }
+    }
+}
+
+impl GateState {
+    fn adapt_to_round(&mut self, duration: Duration) {
+        let turns = self.turns_per_round;
+        // A CPU quota pauses the process for many rounds' time, so the step does not depend on the excess.
+        let next = if duration > ROUND_DURATION_TARGET { turns * 3 / 4 } else { turns + 1 + turns / 16 };
+        self.turns_per_round = next.clamp(TURNS_PER_ROUND_MIN, TURNS_PER_ROUND_MAX);
+    }
+
+    /// Returns the number of turns that nobody needed.
+    fn hand_out_turns(&mut self, now: Duration) -> u32 {
+        let mut turns = self.turns_per_round;
+        let mut rejections = TURNS_PER_ROUND_MAX.min(turns * REJECTIONS_PER_TURN_MAX);
+        while turns > 0 {
+            if rejections > 0
+                && let Some(late) = self.queues.pop_late(now)
+            {
+                rejections -= u32::from(!late.is_closed());
+                self.overloaded_until = now + OVERLOAD_REPORT_DURATION;
+                continue;
+            }
+            let Some(next) = self.queues.pop_next() else { break };
+            turns -= u32::from(next.send(()).is_ok());
+        }
+        turns
+    }
+}
+
+/// tokio's `yield_now` polls the sockets and timers, but may then resume ahead of the queued tasks. A task that wakes itself
+/// goes behind them.
+async fn let_other_tasks_run() {
+    tokio::task::yield_now().await;
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn logout_overtakes_a_crowd_and_is_never_late() {
+        let gate = AdmissionGate::new(Environment::real());
+        let late = gate.enqueue(Lane::Existing, Some(Duration::ZERO));
+        let mut crowd: Vec<Turn> = (0..3_000).map(|_| gate.enqueue(Lane::Existing, None)).collect();
+        gate.enter(Lane::Urgent, Some(Duration::ZERO)).await.unwrap();
+        assert_eq!(late.await.unwrap_err().reason(), Reason::Overloaded);
+        assert!((&mut crowd[1_000]).now_or_never().is_none());
+        assert!(gate.is_overloaded() && !gate.try_enter());
+        futures::future::try_join_all(crowd).await.unwrap();
+        assert_eq!(gate.queue_delay(), Duration::ZERO);
+    }
+}

@@ -1,0 +1,108 @@
+//! Rejects the least important writes while a resource is short, which leaves room for logouts and cleanup.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::RwLock;
+use sojourn_base::env::Clock;
+use sojourn_base::rate_limiter::RateLimiter;
+use sojourn_base::status::{Failure, Reason};
+use sojourn_model::command::Changes;
+use sojourn_proto::replication::v1::ResourceUsage;
+use sojourn_replication::Replication;
+
+use super::shortage::{Resource, Restriction, Shortage};
+use crate::coordinator::RequestCoordinator;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const ANONYMOUS_SESSIONS_PER_SECOND: u32 = 10;
+const LOGINS_PER_SECOND: u32 = 50;
+
+/// A write that needs space, ordered by importance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Growth {
+    AnonymousSession,
+    Login,
+    Update,
+}
+
+impl Growth {
+    pub(crate) fn of_creation(changes: &Changes) -> Self {
+        Self::of_update(changes).filter(|growth| *growth == Self::Login).unwrap_or(Self::AnonymousSession)
+    }
+
+    /// Returns `None` for a touch, and for a write that removes the user.
+    pub(crate) fn of_update(changes: &Changes) -> Option<Self> {
+        match &changes.set_auth {
+            Some(auth) => (!auth.principal.is_empty()).then_some(Self::Login),
+            None => (!changes.is_empty()).then_some(Self::Update),
+        }
+    }
+}
+
+/// Applies the current shortage to writes.
+pub struct GrowthGuard {
+    clock: Arc<dyn Clock>,
+    shortage: RwLock<Option<Shortage>>,
+    allowance: RateLimiter,
+}
+
+impl GrowthGuard {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self { clock, shortage: RwLock::default(), allowance: RateLimiter::default() }
+    }
+
+    /// Returns the shortage that restricts writes most.
+    pub fn shortage(&self) -> Option<Shortage> {
+        self.shortage.read().clone()
+    }
+
+    /// Calls `classify` only during a shortage.
+    pub(crate) fn check(&self, classify: impl FnOnce() -> Option<Growth>) -> Result<(), Failure> {
+        let Some(shortage) = &*self.shortage.read() else { return Ok(()) };
+        let Some(growth) = classify() else { return Ok(()) };
+        let is_within = |rate| self.allowance.try_acquire(self.clock.monotonic(), rate, 1).is_ok();
+        let is_allowed = match (shortage.restriction, growth) {
+            (Restriction::FewAnonymousSessions, Growth::AnonymousSession) => {
+                is_within(ANONYMOUS_SESSIONS_PER_SECOND)
+            }
+            (Restriction::FewLogins, Growth::Login) => is_within(LOGINS_PER_SECOND),
+            (Restriction::NoWrites, _) | (_, Growth::AnonymousSession) => false,
+            _ => true,
+        };
+        if is_allowed {
+            return Ok(());
+        }
+        // Clients retry only the first, because a stall can end at any moment.
+        let reason = if shortage.resource == Resource::DiskWrites {
+            Reason::Overloaded
+        } else {
+            Reason::NamespaceFull
+        };
+        Err(Failure::new(reason, shortage.to_string()).with_metadata("resource", shortage.resource.label()))
+    }
+}
+
+/// Keeps the coordinator's guard up to date. Never returns.
+pub(crate) async fn watch_resources(coordinator: Arc<RequestCoordinator>, replication: Arc<Replication>) {
+    let engine = &coordinator.engine;
+    let region = coordinator.router.local_region();
+    let disk_timeout = Duration::from_millis(engine.config().disk_timeout_ms);
+    loop {
+        let usage =
+            ResourceUsage { disk_percent: engine.disk_percent(), memory_percent: engine.memory_percent() };
+        let space = Shortage::of_space(&replication.exchange_resource_usage(usage), region);
+        // A node of any region may be the one that expires a partition's sessions.
+        engine.hurry_sweeps(space.is_some());
+        let stall = Shortage::of_stall(engine.log_write_age(), disk_timeout, region);
+        let worst = space.into_iter().chain(stall).max_by_key(|shortage| shortage.restriction);
+        if coordinator.growth.shortage() != worst {
+            match &worst {
+                Some(shortage) => sojourn_base::warn!(%shortage, "rejecting some writes"),
+                None => sojourn_base::info!("accepting all writes again"),
+            }
+            *coordinator.growth.shortage.write() = worst;
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}

@@ -1,0 +1,105 @@
+//! The waiting requests, and the order in which they get their turns.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use sojourn_base::transport::is_logout_method;
+
+/// The share of the turns of each lane, while all have requests waiting. No lane starves, so a user can always log in.
+const TURNS_PER_CYCLE: [u32; 4] = [32, 27, 4, 1];
+
+/// The priority of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lane {
+    /// Logouts, and commands that only manage a connection. They are never rejected.
+    Urgent,
+    /// Requests for existing sessions.
+    Existing,
+    /// New sessions that have a user.
+    Login,
+    /// New sessions without a user, and reads of unknown Redis keys.
+    Anonymous,
+}
+
+impl Lane {
+    /// Returns the lane in which a gRPC method waits before its message is decoded, if it does.
+    #[must_use]
+    pub fn for_method(path: &str) -> Option<Self> {
+        const APPLICATION_PACKAGES: [&str; 3] =
+            ["/sojourn.session.", "/sojourn.directory.", "/sojourn.token."];
+        // Operators and probes must get through.
+        if !APPLICATION_PACKAGES.iter().any(|package| path.starts_with(package)) {
+            return None;
+        }
+        match path.rsplit_once('/')?.1 {
+            // Their lanes depend on their messages.
+            "Create" | "Pipeline" => None,
+            _ if is_logout_method(path) => Some(Self::Urgent),
+            _ => Some(Self::Existing),
+        }
+    }
+}
+
+pub(super) struct Waiting<T> {
+    pub(super) request: T,
+    pub(super) since: Duration,
+    pub(super) deadline: Duration,
+}
+
+pub(super) struct Queues<T> {
+    lanes: [VecDeque<Waiting<T>>; TURNS_PER_CYCLE.len()],
+    turns_left: [u32; TURNS_PER_CYCLE.len()],
+}
+
+impl<T> Queues<T> {
+    pub(super) fn new() -> Self {
+        Self { lanes: Default::default(), turns_left: TURNS_PER_CYCLE }
+    }
+
+    pub(super) fn push(&mut self, lane: Lane, waiting: Waiting<T>) {
+        self.lanes[lane as usize].push_back(waiting);
+    }
+
+    pub(super) fn oldest_arrival(&self) -> Option<Duration> {
+        self.lanes.iter().filter_map(|lane| Some(lane.front()?.since)).min()
+    }
+
+    /// Removes a request that is first in its lane, and past its deadline.
+    pub(super) fn pop_late(&mut self, now: Duration) -> Option<T> {
+        let lane =
+            self.lanes.iter_mut().find(|lane| lane.front().is_some_and(|first| first.deadline <= now))?;
+        Some(lane.pop_front()?.request)
+    }
+
+    pub(super) fn pop_next(&mut self) -> Option<T> {
+        let index = self.next_lane().or_else(|| {
+            self.turns_left = TURNS_PER_CYCLE;
+            self.next_lane()
+        })?;
+        self.turns_left[index] -= 1;
+        Some(self.lanes[index].pop_front()?.request)
+    }
+
+    fn next_lane(&self) -> Option<usize> {
+        self.lanes.iter().zip(self.turns_left).position(|(lane, turns)| turns > 0 && !lane.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logouts_go_first_and_no_lane_starves() {
+        let lanes = [Lane::Anonymous, Lane::Login, Lane::Existing, Lane::Urgent];
+        let mut queues = Queues::new();
+        for lane in lanes.repeat(100) {
+            queues.push(lane, Waiting { request: lane, since: Duration::ZERO, deadline: Duration::MAX });
+        }
+        let order: Vec<Lane> = std::iter::from_fn(|| queues.pop_next()).collect();
+        assert_eq!((order[0], order.len()), (Lane::Urgent, 400));
+        assert_eq!(lanes.map(|lane| order[..128].iter().filter(|it| **it == lane).count()), [2, 8, 54, 64]);
+    }
+}

@@ -1,0 +1,74 @@
+//! Measures how close the disk and the memory are to being exhausted.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
+
+use super::Engine;
+use super::shared::EngineShared;
+use crate::store::space::percent;
+
+const MEASUREMENT_INTERVAL: Duration = Duration::from_millis(500);
+/// The memory that a record needs after its eviction from the cache.
+const INDEX_BYTES_PER_RECORD: u64 = 48;
+/// The disk usage, including the changed records, from which those are written early.
+const EARLY_CHECKPOINT_PERCENT: u32 = 70;
+/// They may then take the disk's size divided by this value.
+const DIRTY_SPACE_DIVISOR: u64 = 50;
+
+#[derive(Default)]
+pub(super) struct ResourceUsage {
+    disk_percent: AtomicU32,
+    record_count: AtomicU64,
+    /// 0 means no limit.
+    index_bytes_max: AtomicU64,
+}
+
+impl Engine {
+    /// Unstable. Returns how full the disk will be after the next checkpoint.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn disk_percent(&self) -> u32 {
+        self.shared.resource_usage.disk_percent.load(Ordering::Relaxed)
+    }
+
+    /// Unstable. Returns the used share of the memory for indexes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn memory_percent(&self) -> u32 {
+        let usage = &self.shared.resource_usage;
+        match usage.index_bytes_max.load(Ordering::Relaxed) {
+            0 => 0,
+            bytes_max => {
+                percent(usage.record_count.load(Ordering::Relaxed) * INDEX_BYTES_PER_RECORD, bytes_max)
+            }
+        }
+    }
+
+    /// Unstable. Sets the memory that [`Self::memory_percent`] refers to.
+    #[doc(hidden)]
+    pub fn set_index_memory_bytes(&self, bytes: u64) {
+        self.shared.resource_usage.index_bytes_max.store(bytes, Ordering::Relaxed);
+    }
+}
+
+pub(super) async fn measure_resource_usage(shared: Arc<EngineShared>) {
+    let usage = &shared.resource_usage;
+    loop {
+        let record_count = shared.partition_states.iter().map(|cell| cell.state.lock().record_count()).sum();
+        usage.record_count.store(record_count, Ordering::Relaxed);
+        // A failed measurement, for example without a free file descriptor, keeps the previous result.
+        if let Ok(Ok(Some(mut space))) = shared.run_blocking(|shared| shared.store.space()).await {
+            let dirty_bytes = shared.dirty_bytes.load(Ordering::Relaxed) as u64;
+            space.used_bytes += dirty_bytes;
+            usage.disk_percent.store(space.used_percent(), Ordering::Relaxed);
+            // Until then, they also keep the log from shrinking.
+            if space.used_percent() >= EARLY_CHECKPOINT_PERCENT
+                && dirty_bytes > space.capacity_bytes / DIRTY_SPACE_DIVISOR
+            {
+                shared.checkpoint_request_notify.notify_one();
+            }
+        }
+        tokio::time::sleep(MEASUREMENT_INTERVAL).await;
+    }
+}
