@@ -91,6 +91,21 @@ def test_retries_are_limited(connect, proxy):
     assert len(proxy.requests) == 3
 
 
+def test_overload_exhausts_the_retry_budget_except_for_logouts(connect, eu, proxy):
+    client = connect(proxy.url, retries=1)
+    overloaded = node_error(429, "resource_exhausted", "OVERLOADED")
+    proxy.faults = [overloaded] * 26
+    for _ in range(15):
+        with pytest.raises(sojourn.OverloadedError):
+            client.create()
+    assert len(proxy.requests) == 10 * 2 + 5
+    client.revoke(eu.create().id)
+    for _ in range(9):
+        client.create()
+    proxy.faults = [overloaded]
+    client.create()
+
+
 def test_a_definitive_error_is_not_retried(connect, proxy):
     with pytest.raises(sojourn.SessionNotFoundError):
         connect(proxy.url).get("A" * 43)

@@ -3,6 +3,7 @@ import { type Config, TIMEOUT_MS_MAX } from "./config.js";
 import { type Attempt, Endpoint, type Failure } from "./endpoint.js";
 import { EndpointSelector } from "./endpoint-selector.js";
 import { NotYetError, OutcomeUnknownError, type SojournError, UnavailableError, UsageError } from "./errors.js";
+import { RetryBudget } from "./retry-budget.js";
 import { checkInteger, stringifyMessage } from "./validation.js";
 
 const BACKOFF_BASE_MS = 50;
@@ -36,6 +37,7 @@ export interface Request {
 export class Transport {
   readonly #config: Config;
   readonly #selector: EndpointSelector;
+  readonly #retryBudget = new RetryBudget();
   #isClosed = false;
 
   constructor(config: Config) {
@@ -65,6 +67,7 @@ export class Transport {
           const outcome = await endpoint.send(this.#attempt(request, causalToken, silenceMs, remainingMs()));
           if ("response" in outcome) {
             this.#selector.markHealthy(endpoint);
+            this.#retryBudget.recordSuccess();
             return outcome.response;
           }
           const { error } = outcome;
@@ -81,6 +84,9 @@ export class Transport {
           if (triesOnce && error instanceof NotYetError) throw error;
           if (isNodeFailure && !outcome.wasConnectionStale) this.#selector.markFailed(endpoint);
           failures.addOrThrow(outcome);
+          if (error.reason === "OVERLOADED" && !this.#retryBudget.trySpend(request.path)) {
+            throw failures.mostInformative();
+          }
           retryAfterMs = Math.max(retryAfterMs, error.retryAfterMs);
           // Each stale connection is discarded, so this ends with a new connection at the latest.
           if (!outcome.wasConnectionStale) break;

@@ -80,6 +80,20 @@ test("requests fail over past a proxy's 429 or 408", async (t) => {
   await fails(connect(limited, { attemptsPerNodeMax: 1 }).get(id), RateLimitedError);
 });
 
+test("overload exhausts the retry budget, except for logouts", async (t) => {
+  let count = 0;
+  const body = JSON.stringify({ code: "resource_exhausted", reason: "OVERLOADED", message: "busy" });
+  const server = http.createServer((request, response) => {
+    count += 1;
+    request.resume().on("end", () => response.writeHead(429, { "content-type": "application/json" }).end(body));
+  });
+  const client = connect(await listen(t, server), { attemptsPerNodeMax: 2 });
+  for (let call = 0; call < 15; call += 1) await fails(client.get("id"), UnavailableError, "OVERLOADED");
+  assert.equal(count, 10 * 2 + 5);
+  await fails(client.revoke("id"), UnavailableError, "OVERLOADED");
+  assert.equal(count, 27);
+});
+
 test("a deadline below the attempt timeout reaches the second node", async (t) => {
   await startSilentServer(t);
   const { id } = await eu.create();

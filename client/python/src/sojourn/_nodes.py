@@ -6,6 +6,7 @@ import time
 from collections.abc import Sequence
 
 from ._config import Endpoint
+from ._retry_budget import RetryBudget
 
 COOLDOWN_SECONDS = 5.0
 
@@ -17,6 +18,7 @@ class Nodes:
     """
 
     def __init__(self, endpoints: Sequence[Endpoint]) -> None:
+        self.retry_budget = RetryBudget()
         self._endpoints = endpoints
         self._failed_at: dict[Endpoint, float] = {}
 

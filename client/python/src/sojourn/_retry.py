@@ -89,6 +89,7 @@ class RetryingRequest:
                 outcome = yield from self._try_node(node, min(self._settings.attempt_timeout * 2**round_number, share))
                 if isinstance(outcome, Reply) and outcome.status == 200:
                     self._nodes.record_success(node)
+                    self._nodes.retry_budget.record_success()
                     return outcome.body
                 error = self._retryable_error(node, outcome)
                 # A node's explanation is more useful than a later connection failure.
@@ -183,6 +184,8 @@ class RetryingRequest:
             raise _outcome_unknown(error)
         if not is_retryable:
             raise error
+        if error.reason == "OVERLOADED" and not self._nodes.retry_budget.try_spend(self._call.method):
+            raise _outcome_unknown(error) if self._may_be_applied else error
         return error
 
 
