@@ -6,6 +6,12 @@ use super::Metrics;
 use super::page::MetricsPage;
 
 impl Metrics {
+    pub(super) fn is_disk_writable(&self) -> bool {
+        let engine = &self.handler.coordinator.engine;
+        engine.check_writable().is_ok()
+            && engine.log_write_age().as_millis() < u128::from(engine.config().disk_timeout_ms)
+    }
+
     pub(super) fn add_admission_metrics(&self, page: &mut MetricsPage) {
         let coordinator = &self.handler.coordinator;
         let label = |resource: Resource| vec![("resource", resource.label().to_owned())];

@@ -210,7 +210,7 @@ impl Metrics {
         page.add_gauge(
             "sojourn_disk_writable",
             "1 if the disk accepts writes, otherwise 0",
-            bool_to_f64(self.handler.coordinator.engine.check_writable().is_ok()),
+            bool_to_f64(self.is_disk_writable()),
         );
         page.add_counter(
             "sojourn_corrupt_records",

@@ -358,6 +358,7 @@ impl ReplicationCore {
                     self.on_region_message(from, message, &mut context);
                 }
             }
+            CoreInput::SendHeartbeats => self.send_early_heartbeats(&mut context),
             CoreInput::Tick(waits) => {
                 self.record_driver_waits(waits, &mut context);
                 self.on_tick(&mut context);

@@ -41,6 +41,13 @@ const REMOTE_PART_BYTES: usize = 16 << 10;
 const RELAY_DELAY_MAX: Duration = Duration::from_millis(100);
 const RELAY_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
+#[derive(Default)]
+struct RemotePacing {
+    next_part_at: Duration,
+    /// Since when the current part has waited for a busy neighbor.
+    blocked_since: Option<Duration>,
+}
+
 /// A batch that has been received but not decoded yet.
 struct EncodedBatch {
     entries: Bytes,
@@ -206,7 +213,7 @@ impl ReplicationContext {
         let mut unapplied = UnappliedEntries::default();
         let mut urgency = AckUrgency::Immediate;
         let mut bytes_since_yield = 0;
-        let mut delayed_since = None;
+        let mut pacing = RemotePacing::default();
         loop {
             // Only neighbors send the frames that must not overtake a batch.
             let may_decode_ahead = is_remote
@@ -220,7 +227,7 @@ impl ReplicationContext {
                         let is_backlog = !unapplied.is_empty()
                             || is_remote
                                 && (fragment_bytes(&batch.entries) > part_bytes
-                                    || self.must_delay_remote_entries(&mut delayed_since));
+                                    || self.remote_entry_delay(&mut pacing).is_some());
                         if is_backlog {
                             reader
                                 .read_during(self.apply_urgent_entries(peer.replica, link_id, &batch))
@@ -231,25 +238,32 @@ impl ReplicationContext {
                     OrderedFrame::ReceiptRequest(request) => self.send_receipt_if_applied(peer, &request),
                     OrderedFrame::AckRequest => self.state.lock().release_held_messages(peer.replica),
                 }
-            } else if is_remote && self.must_delay_remote_entries(&mut delayed_since) {
-                reader.read_during(tokio::time::sleep(RELAY_CHECK_INTERVAL)).await;
+            } else if is_remote && let Some(delay) = self.remote_entry_delay(&mut pacing) {
+                reader.read_during(tokio::time::sleep(delay.min(RELAY_DELAY_MAX))).await;
             } else if let Some(part) = unapplied.pop_part(part_bytes) {
                 bytes_since_yield += fragment_bytes(&part.entries);
                 reader.read_during(self.apply_entries(peer.replica, link_id, part, Some(urgency))).await?;
                 if bytes_since_yield >= part_bytes {
                     bytes_since_yield = 0;
-                    delayed_since = None;
+                    if is_remote {
+                        let next_part_at =
+                            self.state.lock().cpu_pressure.reserve_next_part(self.env.clock.monotonic());
+                        pacing = RemotePacing { next_part_at, blocked_since: None };
+                    }
                     reader.read_during(tokio::task::yield_now()).await;
                 }
             }
         }
     }
 
-    fn must_delay_remote_entries(&self, delayed_since: &mut Option<Duration>) -> bool {
+    /// Returns how long to wait before checking again whether another region's entries may be applied.
+    fn remote_entry_delay(&self, pacing: &mut RemotePacing) -> Option<Duration> {
         let now = self.env.clock.monotonic();
-        !self.local_replica.has_spare_log_buffer()
+        let must_wait = now < pacing.next_part_at
+            || !self.local_replica.has_spare_log_buffer()
             || self.state.lock().core.has_busy_neighbor(now)
-                && now < *delayed_since.get_or_insert(now) + RELAY_DELAY_MAX
+                && now < *pacing.blocked_since.get_or_insert(now) + RELAY_DELAY_MAX;
+        must_wait.then(|| pacing.next_part_at.saturating_sub(now).max(RELAY_CHECK_INTERVAL))
     }
 
     /// Applies copies of the urgent entries. In their turn, the originals are acknowledged as duplicates.
@@ -263,6 +277,10 @@ impl ReplicationContext {
             batch.entries.iter().filter(|entry| entry.has_replication_priority()).cloned().collect();
         let mut urgent = UnappliedEntries::default();
         urgent.push(DecodedBatch { relay: batch.relay, entries });
+        if fragment_bytes(&batch.entries) > REMOTE_PART_BYTES {
+            // Decoding it has used up this turn.
+            tokio::task::yield_now().await;
+        }
         while let Some(part) = urgent.pop_part(REMOTE_PART_BYTES) {
             self.apply_entries(peer, link_id, part, None).await?;
             if !urgent.is_empty() {

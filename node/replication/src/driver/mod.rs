@@ -1,9 +1,11 @@
 //! Runs the pure replication core, and performs its I/O: links, timers, log reads and transfers.
 
 pub(crate) mod ack_waiters;
+mod barrier;
 mod broadcasting;
 pub(crate) mod commands;
 mod confirmations;
+mod cpu_pressure;
 mod dial;
 mod effects;
 mod fetching;
@@ -62,6 +64,7 @@ pub use crate::compat::driver::*;
 
 use self::ack_waiters::AckWaiters;
 use self::commands::CommandForwarding;
+use self::cpu_pressure::CpuPressure;
 use self::forwarding::ForwardRpc;
 use self::key_requests::{RedisKeyRequestHandler, RedisKeysRpc};
 use self::outgoing::PeerSendQueueItem;
@@ -129,6 +132,8 @@ pub(crate) struct ReplicationDriverState {
     pub(crate) core: ReplicationCore,
     rng: StdRng,
     ack_waiters: AckWaiters,
+    cpu_pressure: CpuPressure,
+    heartbeats_requested_at: Duration,
     links: BTreeMap<ReplicaId, OpenLink>,
     last_assigned_link_id: u64,
     /// The wait for the peers after this node's start, or `None` once it has ended.
@@ -178,6 +183,8 @@ impl Replication {
             core,
             rng,
             ack_waiters: AckWaiters::default(),
+            cpu_pressure: CpuPressure::default(),
+            heartbeats_requested_at: Duration::ZERO,
             links: BTreeMap::new(),
             last_assigned_link_id: 0,
             peer_wait: Some(PeerWait::new(now.monotonic)),

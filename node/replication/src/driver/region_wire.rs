@@ -31,6 +31,9 @@ pub(super) fn encode(message: RegionMessage) -> pb::Frame {
         RegionMessage::DigestSamples(samples) => {
             frame_without_traces(Kind::DigestSamples(pb::DigestSamples { samples }))
         }
+        RegionMessage::HeartbeatRequest => {
+            frame_without_traces(Kind::HeartbeatRequest(pb::HeartbeatRequest {}))
+        }
         RegionMessage::Evictions(nodes) => {
             frame_without_traces(Kind::Evictions(pb::Evictions { replica_ids: encode_nodes(nodes) }))
         }

@@ -46,7 +46,9 @@ impl ReplicationDriverState {
     pub(super) fn send_region_message(&mut self, to: ReplicaId, message: RegionMessage) {
         let is_previous_release =
             self.links.get(&to).is_some_and(|link| link.peer_data_format <= PREVIOUS_DATA_FORMAT);
-        if !(is_previous_release && matches!(message, RegionMessage::DigestSamples(_))) {
+        if !(is_previous_release
+            && matches!(message, RegionMessage::DigestSamples(_) | RegionMessage::HeartbeatRequest))
+        {
             self.enqueue_on_link(to, PeerSendQueueItem::Region(message));
         }
     }

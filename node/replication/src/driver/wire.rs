@@ -162,6 +162,7 @@ pub(super) fn decode_frame(frame: pb::Frame) -> Result<InboundFrame, FrameError>
         Kind::Verdict(verdict) => return Ok(InboundFrame::Command(CommandFrame::Verdict(verdict))),
         Kind::InSyncReport(report) => return region_wire::decode_report(report).map(InboundFrame::Region),
         Kind::ResourceUsage(usage) => return Ok(InboundFrame::ResourceUsage(usage)),
+        Kind::HeartbeatRequest(_) => return Ok(InboundFrame::Region(RegionMessage::HeartbeatRequest)),
         Kind::DigestSamples(message) => {
             return Ok(InboundFrame::Region(RegionMessage::DigestSamples(message.samples)));
         }

@@ -27,7 +27,8 @@ impl ReplicationContext {
     pub(super) async fn run_tick_loop(self: Arc<Self>) {
         loop {
             let wake_at = self.state.lock().core.next_tick_at();
-            let wait = wake_at.saturating_sub(self.env.clock.monotonic());
+            let slept_at = self.env.clock.monotonic();
+            let wait = wake_at.saturating_sub(slept_at);
             tokio::select! {
                 () = tokio::time::sleep(wait.max(Duration::from_millis(1))) => {}
                 () = self.partition_ownership.timer_reschedule_notifier.notified() => continue,
@@ -35,7 +36,10 @@ impl ReplicationContext {
             let now = self.env.clock.monotonic();
             let probes = self.probe_neighbors(now);
             let write = self.state.lock().ack_waiters.oldest_write(now);
-            self.handle_input(CoreInput::Tick(DriverWaits { probes, write }));
+            let lease_delay = self.state.lock().core.in_sync().longest_member_delay();
+            let lateness = now.saturating_sub(slept_at + wait);
+            let is_busy = self.state.lock().cpu_pressure.record_tick(lateness, lease_delay, now);
+            self.handle_input(CoreInput::Tick(DriverWaits { probes, write, is_busy }));
             self.expire_forwarded_commands();
             let ahead = self.state.lock().core.in_sync().neighbor_with_newer_layout();
             if let Some(neighbor) = ahead {

@@ -19,6 +19,7 @@ const FORGETTING_SLOWDOWN: u32 = 4;
 const SLOW_DELAY_MIN: Duration = Duration::from_millis(150);
 /// A slow node takes this many times as long as the others. In a saturated region, all of them are late.
 const SLOW_FACTOR: u32 = 3;
+const BUSY_TOLERANCE_FACTOR: u32 = 2;
 /// If a tick is later than this, the process was paused, and its neighbors are not to blame for their silence.
 const PROCESS_PAUSE_MIN: Duration = Duration::from_millis(200);
 const PROBATION_MIN: Duration = Duration::from_millis(500);
@@ -108,6 +109,10 @@ impl InSyncMachine {
         self.is_member(id) && self.neighbors.get(&id).is_some_and(|it| it.suspicion.has_symptom())
     }
 
+    pub(crate) fn longest_member_delay(&self) -> Duration {
+        self.other_members().map(|(_, neighbor)| self.delay(neighbor)).max().unwrap_or_default()
+    }
+
     pub(super) fn advance_clock(&mut self, now: Duration) {
         // Callers on different threads may read the clock in one order, and get here in the other.
         let now = now.max(self.now);
@@ -166,11 +171,13 @@ impl InSyncMachine {
         surroundings: &dyn Surroundings,
     ) -> Option<NodeFault> {
         let delay = self.delay(neighbor);
+        // A busy node adds to the delays itself, and could not take over a neighbor's load.
+        let tolerance = if surroundings.is_busy() { BUSY_TOLERANCE_FACTOR } else { 1 };
         if !neighbor.is_linked {
             Some(NodeFault::Disconnected)
-        } else if delay > SLOW_DELAY_MIN.max(SLOW_FACTOR * usual_delay) {
+        } else if delay > (tolerance * SLOW_DELAY_MIN).max(SLOW_FACTOR * usual_delay) {
             Some(NodeFault::Slow)
-        } else if surroundings.dial_delay(id) > LEASE_DURATION.max(SLOW_FACTOR * delay) {
+        } else if surroundings.dial_delay(id) > (tolerance * LEASE_DURATION).max(SLOW_FACTOR * delay) {
             Some(NodeFault::Undialable)
         } else {
             let is_out_of_sync = neighbor.leases.is_out_of_sync(self.now)

@@ -72,6 +72,11 @@ pub(crate) trait Surroundings {
     fn dial_delay(&self, neighbor: ReplicaId) -> Duration;
     /// Returns whether this node has caught up with its peers in all regions.
     fn is_caught_up(&self) -> bool;
+
+    /// Returns whether this node is short of CPU time.
+    fn is_busy(&self) -> bool {
+        false
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

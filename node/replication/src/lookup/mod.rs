@@ -11,6 +11,7 @@
 mod failures;
 mod negative_cache;
 mod peers;
+mod redis_keys;
 mod response_tracker;
 mod stale_denial;
 
@@ -63,6 +64,7 @@ struct LookupServiceState {
     in_flight_lookups: BTreeMap<LookupKey, Arc<InFlightSessionLookup>>,
     negative_cache: NegativeCache,
     rate_limiter: RateLimiter,
+    redis_rate_limiter: RateLimiter,
     lookups_per_second_max: u32,
     replica_queues: BTreeMap<ReplicaId, ReplicaLookupQueue>,
 }
@@ -102,6 +104,7 @@ impl RemoteSessionLookupService {
             in_flight_lookups: BTreeMap::new(),
             negative_cache: NegativeCache::default(),
             rate_limiter: RateLimiter::default(),
+            redis_rate_limiter: RateLimiter::default(),
             lookups_per_second_max,
             replica_queues: BTreeMap::new(),
         };

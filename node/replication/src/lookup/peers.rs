@@ -24,10 +24,22 @@ pub trait RemoteSessionLookupClient: Send + Sync + 'static {
     /// Fetches whole records from one replica, with one result per key, in order. Returns `None` if the
     /// replica does not respond. `keys` must have at most `KEYS_PER_FETCH_MAX` items.
     async fn fetch_states(&self, from: ReplicaId, keys: &[Key]) -> Option<Vec<PeerRecord>>;
+
+    /// Unstable. Waits until this node has the writes to `partition` that the reachable replicas have now. Returns `false`
+    /// if it cannot tell.
+    #[doc(hidden)]
+    async fn wait_for_barrier(&self, _partition: Partition) -> bool {
+        false
+    }
 }
 
 #[async_trait]
 impl RemoteSessionLookupClient for Replication {
+    async fn wait_for_barrier(&self, partition: Partition) -> bool {
+        self.context.wait_for_linked_writes(partition).await;
+        true
+    }
+
     fn round_trips(&self) -> BTreeMap<ReplicaId, Duration> {
         let now = self.context.env.clock.monotonic();
         self.context.state.lock().core.round_trip_times(now)

@@ -28,8 +28,9 @@ const TURNS_PER_ROUND_MIN: u32 = 2;
 /// A tokio worker queues 256 tasks, and moves any excess to a queue that it rarely checks.
 const TURNS_PER_ROUND_MAX: u32 = 128;
 const REJECTIONS_PER_TURN_MAX: u32 = 8;
-/// How long a request may wait, unless its timeout is shorter than twice this.
-const WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long a request may wait if it has no timeout, and at most.
+const WAIT_DEFAULT: Duration = Duration::from_secs(1);
+const WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long after a rejection the node reports that it is overloaded.
 const OVERLOAD_REPORT_DURATION: Duration = Duration::from_secs(10);
 
@@ -90,12 +91,12 @@ impl AdmissionGate {
     /// Waits for a turn.
     ///
     /// # Errors
-    /// The request has used up half of its `timeout`, or has waited for a second.
+    /// The request has used up three quarters of its `timeout`, or has reached the longest wait.
     pub async fn enter(self: &Arc<Self>, lane: Lane, timeout: Option<Duration>) -> Result<(), Failure> {
         if self.try_enter() {
             return Ok(());
         }
-        self.enqueue(lane, Some(timeout.map_or(WAIT_MAX, |timeout| WAIT_MAX.min(timeout / 2)))).await
+        self.enqueue(lane, Some(timeout.map_or(WAIT_DEFAULT, |timeout| WAIT_MAX.min(timeout / 4 * 3)))).await
     }
 
     /// Queues a request after [`Self::try_enter`] has failed. Even a hopeless one waits, because a quick rejection would
@@ -157,8 +158,12 @@ impl AdmissionGate {
 impl GateState {
     fn adapt_to_round(&mut self, duration: Duration) {
         let turns = self.turns_per_round;
-        // A CPU quota pauses the process for many rounds' time, so the step does not depend on the excess.
-        let next = if duration > ROUND_DURATION_TARGET { turns * 3 / 4 } else { turns + 1 + turns / 16 };
+        let next = match duration {
+            // A CPU quota has paused the process, so several rounds must fit between two pauses.
+            _ if duration > ROUND_DURATION_TARGET * 10 => turns / 2,
+            _ if duration > ROUND_DURATION_TARGET => turns * 3 / 4,
+            _ => turns + 1 + turns / 16,
+        };
         self.turns_per_round = next.clamp(TURNS_PER_ROUND_MIN, TURNS_PER_ROUND_MAX);
     }
 

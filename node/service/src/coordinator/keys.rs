@@ -209,9 +209,7 @@ impl RequestCoordinator {
         let is_unknown = || async { matches!(self.engine.read(key).await, Ok(None)) };
         if look_up_if_unknown && is_unknown().await {
             let wait = deadline.remaining_wait_time(&*self.env.clock) / 2;
-            self.replica_lookup_service
-                .repair_incomplete_record((key, SessionIdSecretHash::FOR_UNROTATED_ID), wait, is_unknown)
-                .await;
+            self.replica_lookup_service.look_up_redis_key(key, wait, is_unknown).await?;
         }
         Ok(())
     }

@@ -6,7 +6,9 @@ const WORKING_BYTES: u64 = 32 << 20;
 /// The files of other programs count toward neither value, so a shared volume only looks smaller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
+    /// Includes the working space.
     pub used_bytes: u64,
+    /// The most that the store could use.
     pub capacity_bytes: u64,
 }
 

@@ -36,6 +36,7 @@ pub(crate) enum CoreInput {
     },
     /// [`Event::Tick`], with what only the driver can observe.
     Tick(DriverWaits),
+    SendHeartbeats,
 }
 
 /// The messages about in-sync sets, and others for which the released [`PeerControlMessage`] has no variant.
@@ -45,6 +46,7 @@ pub(crate) enum RegionMessage {
     /// A majority is serving without these nodes.
     Evictions(Nodes),
     DigestSamples(Vec<DigestSample>),
+    HeartbeatRequest,
 }
 
 impl RegionMessage {
@@ -53,7 +55,10 @@ impl RegionMessage {
         match self {
             Self::InSync(Message::Request(request)) => Some(PeerControlMessage::LeaseRequest(request)),
             Self::InSync(Message::Grant(grant)) => Some(PeerControlMessage::LeaseGrant(grant)),
-            Self::InSync(Message::Report(_)) | Self::Evictions(_) | Self::DigestSamples(_) => None,
+            Self::InSync(Message::Report(_))
+            | Self::Evictions(_)
+            | Self::DigestSamples(_)
+            | Self::HeartbeatRequest => None,
         }
     }
 }
@@ -65,6 +70,8 @@ pub(crate) struct DriverWaits {
     pub(crate) probes: BTreeMap<ReplicaId, Duration>,
     /// The partition and sequence number of the oldest write that a client is waiting for.
     pub(crate) write: Option<(Partition, u64, Duration)>,
+    /// Whether timers have recently waited for CPU time.
+    pub(crate) is_busy: bool,
 }
 
 /// The results of one input.
@@ -84,6 +91,7 @@ pub(super) struct RegionSync {
     /// The value of `ReplicationCore::caught_up_until` when the machine last ran.
     caught_up_until: Duration,
     next_eviction_notice_at: Duration,
+    is_busy: bool,
     has_update: bool,
     pub(super) outbox: Vec<(ReplicaId, RegionMessage)>,
 }
@@ -101,6 +109,7 @@ impl RegionSync {
             lagging_member: None,
             caught_up_until: Duration::ZERO,
             next_eviction_notice_at: now,
+            is_busy: false,
             has_update: false,
             outbox: Vec::new(),
         }
@@ -110,6 +119,7 @@ impl RegionSync {
 impl ReplicationCore {
     pub(super) fn record_driver_waits(&mut self, waits: DriverWaits, context: &mut EventContext<'_>) {
         self.region_sync.probe_delays = waits.probes;
+        self.region_sync.is_busy = waits.is_busy;
         self.region_sync.lagging_member =
             waits.write.and_then(|write| self.investigate_delayed_write(write, context));
     }
@@ -148,6 +158,7 @@ impl ReplicationCore {
             storage: context.local_state,
             deferred_origins: context.local_state.origins_with_deferred_writes(),
             probe_delays: &sync.probe_delays,
+            is_busy: sync.is_busy,
             lagging_member: sync.lagging_member,
             is_caught_up: context.now < caught_up_until,
             now: context.now,
@@ -180,6 +191,9 @@ impl ReplicationCore {
         match message {
             RegionMessage::InSync(message) => self.on_in_sync_message(from, message, context),
             RegionMessage::DigestSamples(samples) => self.on_digest_samples(from, &samples, context),
+            RegionMessage::HeartbeatRequest => {
+                self.send_heartbeat(from, &mut PartitionVectors::new(), context)
+            }
             RegionMessage::Evictions(evicted) => {
                 for id in evicted {
                     if id == self.topology.local_origin().replica {

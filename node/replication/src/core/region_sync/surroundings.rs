@@ -17,6 +17,7 @@ pub(super) struct CoreSurroundings<'a> {
     pub(super) deferred_origins: BTreeSet<Origin>,
     pub(super) probe_delays: &'a BTreeMap<ReplicaId, Duration>,
     pub(super) lagging_member: Option<ReplicaId>,
+    pub(super) is_busy: bool,
     pub(super) is_caught_up: bool,
     pub(super) now: Duration,
 }
@@ -70,6 +71,10 @@ impl Surroundings for CoreSurroundings<'_> {
             true => self.probe_delays.get(&neighbor).copied().unwrap_or_default(),
             false => Duration::MAX,
         }
+    }
+
+    fn is_busy(&self) -> bool {
+        self.is_busy
     }
 
     fn is_caught_up(&self) -> bool {

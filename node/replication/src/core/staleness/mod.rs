@@ -186,6 +186,27 @@ impl ReplicationCore {
         known.map(|(name, ids)| (name.clone(), ids.iter().map(replica_fresh_as_of).min().flatten())).collect()
     }
 
+    /// Returns whether this node has every write to `partition` that its linked replicas had at `moment`.
+    pub(crate) fn has_linked_writes(
+        &self,
+        partition: Partition,
+        moment: Duration,
+        local_state: &dyn LocalStorageView,
+    ) -> bool {
+        let mut replicas = self
+            .peers
+            .values()
+            .filter(|peer| peer.link.is_some() && peer.shared_partitions.contains(&partition));
+        replicas.all(|peer| peer.staleness_tracker.up_to_date_as_of(partition, local_state) >= Some(moment))
+    }
+
+    pub(super) fn send_early_heartbeats(&mut self, context: &mut EventContext<'_>) {
+        let mut latest_cache = PartitionVectors::new();
+        for peer in self.peers.keys().copied().collect::<Vec<_>>() {
+            self.send_heartbeat(peer, &mut latest_cache, context);
+        }
+    }
+
     /// Sends a heartbeat to peer `to`, preceded by this node's version vectors if they have changed.
     /// `latest_cache` caches the vectors, so that heartbeats to several peers read them from the engine only
     /// once.

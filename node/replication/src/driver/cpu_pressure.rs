@@ -1,0 +1,79 @@
+//! Notices that this node is short of CPU time, and then slows down the entries of other regions.
+//!
+//! Yielding is not enough under a CPU quota: bulk work would use it up, and the kernel would pause the leases too.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
+
+use std::time::Duration;
+
+/// A node counts as busy for `BUSY_DURATION` after a timer was late by this much.
+const BUSY_LATENESS_MIN: Duration = Duration::from_millis(30);
+const BUSY_DURATION: Duration = Duration::from_secs(1);
+/// Leases lapse at twice this delay.
+const LEASE_DELAY_TARGET: Duration = Duration::from_millis(100);
+const ADJUSTMENT_INTERVAL: Duration = Duration::from_millis(100);
+const FIRST_PAUSE: Duration = Duration::from_millis(16);
+const PAUSE_MAX: Duration = Duration::from_millis(400);
+
+#[derive(Default)]
+pub(super) struct CpuPressure {
+    busy_until: Duration,
+    adjusted_at: Duration,
+    /// The time between two parts of remote entries, over all links.
+    pause: Duration,
+    next_part_at: Duration,
+}
+
+impl CpuPressure {
+    /// Returns whether the node is busy.
+    pub(super) fn record_tick(&mut self, lateness: Duration, lease_delay: Duration, now: Duration) -> bool {
+        if lateness >= BUSY_LATENESS_MIN {
+            self.busy_until = now + BUSY_DURATION;
+        }
+        let is_busy = now < self.busy_until;
+        if now >= self.adjusted_at + ADJUSTMENT_INTERVAL {
+            self.adjusted_at = now;
+            self.pause = match is_busy {
+                true if lease_delay > LEASE_DELAY_TARGET => (self.pause * 2).clamp(FIRST_PAUSE, PAUSE_MAX),
+                true => self.pause * 7 / 8,
+                false => self.pause / 2,
+            };
+        }
+        is_busy
+    }
+
+    /// Returns when a link that has just applied a part may apply its next one.
+    pub(super) fn reserve_next_part(&mut self, now: Duration) -> Duration {
+        // Timers cannot wait for less.
+        if self.pause >= Duration::from_millis(1) {
+            self.next_part_at = self.next_part_at.max(now) + self.pause;
+        }
+        self.next_part_at
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_busy_node_with_late_leases_pauses_and_it_recovers() {
+        let mut pressure = CpuPressure::default();
+        let mut now = Duration::ZERO;
+        let mut pause_after = |lateness_ms, delay_ms| {
+            for _ in 0..30 {
+                now += ADJUSTMENT_INTERVAL;
+                pressure.record_tick(
+                    Duration::from_millis(lateness_ms),
+                    Duration::from_millis(delay_ms),
+                    now,
+                );
+            }
+            pressure.reserve_next_part(now).saturating_sub(now).as_millis()
+        };
+        assert_eq!(
+            [pause_after(0, 150), pause_after(80, 90), pause_after(80, 150), pause_after(0, 1)],
+            [0, 0, 400, 0]
+        );
+    }
+}
