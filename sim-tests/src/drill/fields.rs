@@ -16,6 +16,7 @@ pub(super) type RawFaultTable = BTreeMap<String, Spanned<Value>>;
 
 /// Consumes the fields of a `[[fault]]` table one at a time, so that leftover fields can be reported as
 /// unknown.
+#[derive(Clone)]
 pub(super) struct FaultFieldReader<'a> {
     file_text: &'a str,
     table_byte_offset: usize,
@@ -24,6 +25,7 @@ pub(super) struct FaultFieldReader<'a> {
     /// lists these names as the valid choices.
     allowed_field_names: Vec<&'static str>,
     cluster_names: &'a ClusterNames,
+    implied_node: Option<NodeId>,
 }
 
 impl<'a> FaultFieldReader<'a> {
@@ -39,7 +41,13 @@ impl<'a> FaultFieldReader<'a> {
             unread_fields,
             allowed_field_names: Vec::new(),
             cluster_names,
+            implied_node: None,
         }
+    }
+
+    /// Returns a copy whose fault targets `node`, and must not name one.
+    pub(super) fn for_node(&self, node: NodeId) -> Self {
+        Self { implied_node: Some(node), ..self.clone() }
     }
 
     /// Creates an error that reports the first line of this `[[fault]]` table as its location.
@@ -146,6 +154,9 @@ impl FaultParameterSource for FaultFieldReader<'_> {
     }
 
     fn target_node(&mut self, field: &'static str) -> Result<NodeId, DrillError> {
+        if let Some(node) = self.implied_node {
+            return Ok(node);
+        }
         let names = self.cluster_names;
         self.read_required(field, "a node such as \"eu-1\"", |value| parse_node(value, names))
     }

@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::SimulationAborted;
-use crate::internal::plan::{Fault, FaultClass, is_fault_supported};
+use crate::internal::plan::{Fault, FaultClass, NodeId, is_fault_supported};
 use crate::internal::prose::ClusterNames;
 use crate::internal::record::{
     RecordedSimulationPhase, RequestCounts, RequestResult, RunEvent, RunOutcome, SessionIdVersion, Violation,
@@ -32,6 +32,15 @@ fn omitted_settings_use_defaults() {
     let drill = ChaosDrill::parse(REGIONS_TOML).unwrap();
     let plan = drill.plan_for_seed(0);
     assert_eq!((plan.chaos_duration_ms, plan.shape.initial_node_count(), plan.faults.len()), (60_000, 3, 0));
+}
+
+#[test]
+fn disk_fault_names_either_a_region_or_a_node() {
+    let fault = "[[fault]]\nkind = \"slow_disk\"\nat = \"1s\"\nby = \"9s\"\nregion = \"eu\"\n";
+    let plan = ChaosDrill::parse(&format!("{REGIONS_TOML}{fault}")).unwrap().plan_for_seed(0);
+    let faults: Vec<_> = plan.faults.into_iter().map(|planned| planned.fault).collect();
+    assert_eq!(faults, [0, 1].map(|node| Fault::SlowDisk { node: NodeId(node), by_ms: 9_000 }));
+    assert!(parse_error(&format!("{fault}node = \"us-1\"")).contains("no `node` parameter"));
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! I31 (Redis clients) are checked only in full-level simulations, which run whole nodes and clients.
 
 mod admission;
+mod g11_stress;
 mod g1_one_user;
 mod g2_final_logouts;
 mod g4_no_false_logouts;
@@ -120,6 +121,7 @@ impl InvariantChecker {
             Box::new(i29_redis_values::RedisValueInvariant),
             Box::new(i30_redis_atomicity::RedisAtomicityInvariant),
             Box::new(g7_one_bad_node::OneBadNodeInvariant::default()),
+            Box::new(g11_stress::RegionalStressInvariant::default()),
             Box::new(i31_redis_local_first::RedisRegionIndependenceInvariant),
             Box::new(i32_current_reads::RegionalRevocationDelayInvariant),
             Box::new(i33_zones::ZoneFailureQuorumInvariant),

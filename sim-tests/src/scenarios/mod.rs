@@ -35,6 +35,7 @@ mod redis_failover;
 mod redis_long_freeze;
 mod redis_membership;
 mod redis_new_region;
+mod redis_stalled_region;
 mod redis_writer_lost;
 mod region_cut;
 mod region_lost;
@@ -160,6 +161,7 @@ pub const GENERATED_SCENARIOS: &[Scenario] = &[
     redis_membership::JOIN_WITHOUT_RAFT,
     redis_membership::DRAIN_ACROSS_CUT_LINK,
     redis_bad_node::BLOCKED_FIRST_NODE,
+    redis_stalled_region::SCENARIO,
 ];
 
 /// Iterates over all scenarios: first the generated ones, then the regression tests.
