@@ -22,6 +22,7 @@ def pytest_addoption(parser):
     add("--screenshots", type=Path, metavar="DIR", help="console: save screenshots in this directory")
     add("--seed", type=int, default=0, help="redis_contract: the first seed of the differential test")
     add("--stride", type=int, default=1, metavar="N", help="storage: inject only every Nth fault")
+    add("--stress-seconds", type=int, default=60, metavar="N", help="stress: how long an overload lasts")
     add("--rounds", type=int, default=6, help="redis_contract: seeds on five nodes; one node gets twice as many")
 
 

@@ -1,11 +1,14 @@
-// Preloaded into a server to shift its wall clock, and to fill, stall or interrupt its disk. shim.py controls it.
+// Preloaded into a server to shift its wall clock, and to fill, stall, fail or interrupt its disk. shim.py controls it.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <signal.h>
 #include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
@@ -16,7 +19,7 @@
 
 #define NS_PER_S 1000000000
 
-enum disk { HEALTHY, FULL, STALLED, KILLING };
+enum disk { HEALTHY, FULL, STALLED, KILLING, FAILING_SYNCS, FAILING_READS };
 
 struct faults {
     int64_t clock_offset_ns;
@@ -24,6 +27,9 @@ struct faults {
     // The disk gets the next state in the change that takes this counter to zero.
     _Atomic int64_t steps_left;
     int64_t next_disk;
+    // Reads of this byte fail.
+    int64_t bad_inode;
+    int64_t bad_offset;
 };
 
 static struct faults no_faults;
@@ -74,9 +80,37 @@ static int disk_accepts(int file) {
     if (file <= STDERR_FILENO || fstat(file, &status) || !(S_ISREG(status.st_mode) || S_ISDIR(status.st_mode))) return 1;
     count_step();
     while (faults->disk == STALLED) usleep(10000);
-    if (faults->disk == HEALTHY) return 1;
+    if (faults->disk != FULL) return 1;
     errno = ENOSPC;
     return 0;
+}
+
+static int disk_syncs(int file) {
+    if (faults->disk != FAILING_SYNCS) return disk_accepts(file);
+    errno = EIO;
+    return 0;
+}
+
+// A negative offset is the file's position. Only the files in a directory named "data" fail.
+static int disk_reads(int file, off64_t offset, size_t size) {
+    struct stat status;
+    char link[32], path[PATH_MAX] = "";
+    if (faults->disk != FAILING_READS && !faults->bad_inode) return 1;
+    snprintf(link, sizeof link, "/proc/self/fd/%d", file);
+    if (fstat(file, &status) || readlink(link, path, sizeof path - 1) < 0 || !strstr(path, "/data/")) return 1;
+    if (offset < 0) offset = lseek(file, 0, SEEK_CUR);
+    int is_bad = (int64_t)status.st_ino == faults->bad_inode && (size_t)(faults->bad_offset - offset) < size;
+    if (faults->disk != FAILING_READS && !is_bad) return 1;
+    errno = EIO;
+    return 0;
+}
+
+ssize_t read(int file, void *data, size_t size) {
+    return disk_reads(file, -1, size) ? syscall(SYS_read, file, data, size) : -1;
+}
+
+ssize_t pread64(int file, void *data, size_t size, off64_t offset) {
+    return disk_reads(file, offset, size) ? syscall(SYS_pread64, file, data, size, offset) : -1;
 }
 
 ssize_t write(int file, const void *data, size_t size) {
@@ -94,11 +128,11 @@ ssize_t pwrite64(int file, const void *data, size_t size, off64_t offset) {
 }
 
 int fsync(int file) {
-    return disk_accepts(file) ? syscall(SYS_fsync, file) : -1;
+    return disk_syncs(file) ? syscall(SYS_fsync, file) : -1;
 }
 
 int fdatasync(int file) {
-    return disk_accepts(file) ? syscall(SYS_fdatasync, file) : -1;
+    return disk_syncs(file) ? syscall(SYS_fdatasync, file) : -1;
 }
 
 int ftruncate64(int file, off64_t size) {

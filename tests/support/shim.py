@@ -17,6 +17,8 @@ class Disk(IntEnum):
     FULL = 1
     STALLED = 2
     KILLING = 3
+    FAILING_SYNCS = 4
+    FAILING_READS = 5
 
 
 def _compile(directory: Path) -> None:
@@ -28,7 +30,7 @@ class Shim:
 
     def __init__(self, file: Path) -> None:
         self.file = file
-        file.write_bytes(bytes(4 * FIELD.size))
+        file.write_bytes(bytes(6 * FIELD.size))
         library = tools.cached("shim", SOURCE.read_text(), _compile) / "shim.so"
         self.launcher = ["env", f"LD_PRELOAD={library}", f"SHIM_FAULTS={file}"]
 
@@ -43,6 +45,10 @@ class Shim:
         """Counts from 1. Each write, sync, truncation, rename and deletion is a step."""
         self._set_field(3, state)
         self._set_field(2, step)
+
+    def set_bad_sector(self, file: Path, offset: int) -> None:
+        self._set_field(5, offset)
+        self._set_field(4, file.stat().st_ino)
 
     def disk(self) -> Disk:
         return Disk(FIELD.unpack_from(self.file.read_bytes(), FIELD.size)[0])

@@ -1,0 +1,24 @@
+"""Checks that stress does not make nodes look dead."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+from tests.faults.background import repeating
+from tests.faults.probes import Probe
+from tests.support.node import Node
+
+SYMPTOMS = ("was evicted", "no longer ready", "cannot reach a majority", "replication link closed", "restart itself")
+
+
+@contextmanager
+def staying_healthy(nodes: Sequence[Node]) -> Iterator[None]:
+    """The logs also show what happens between two probes."""
+    problems: list[str] = []
+    starts = [len(node.log.read_text()) for node in nodes]
+    probes = [Probe(node, problems.append) for node in nodes]
+    with repeating(lambda: list(map(Probe.poll, probes)), pause=0.5):
+        yield
+    for node, start in zip(nodes, starts, strict=True):
+        lines = node.log.read_text()[start:].splitlines()
+        problems += [f"{node.name}: {line}" for line in lines if any(symptom in line for symptom in SYMPTOMS)]
+    assert not problems, "\n".join(problems[:20])

@@ -1,0 +1,39 @@
+"""CPU quotas and small disks. Both need root."""
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+from tests.support.processes import run
+
+CGROUPS = Path("/sys/fs/cgroup")
+PERIOD_US = 100_000
+
+
+@contextmanager
+def cpu_quota(pid: int, cores: float) -> Iterator[None]:
+    """Throttles a process as Kubernetes does."""
+    groups = dict(line.split(":", 2)[1:] for line in Path(f"/proc/{pid}/cgroup").read_text().splitlines())
+    version_1 = next((path for controllers, path in groups.items() if "cpu" in controllers.split(",")), None)
+    own = CGROUPS / f"cpu{version_1}" if version_1 else CGROUPS / groups[""].lstrip("/")
+    # In version 2, a cgroup that has processes cannot limit its children.
+    group = (own if version_1 or own == CGROUPS else own.parent) / f"sojourn-stress-{pid}"
+    group.mkdir()
+    try:
+        (group / ("cpu.cfs_quota_us" if version_1 else "cpu.max")).write_text(str(round(cores * PERIOD_US)))
+        (group / "cgroup.procs").write_text(str(pid))
+        yield
+    finally:
+        with suppress(ProcessLookupError):
+            (own / "cgroup.procs").write_text(str(pid))
+        group.rmdir()
+
+
+def mount_volume(cleanup: ExitStack, path: Path, mebibytes: int) -> None:
+    path.mkdir()
+    run("mount", "-t", "tmpfs", "-o", f"size={mebibytes}m", "tmpfs", path)
+    cleanup.callback(run, "umount", "--lazy", path)
+
+
+def resize_volume(path: Path, mebibytes: int) -> None:
+    run("mount", "-o", f"remount,size={mebibytes}m", path)

@@ -1,0 +1,149 @@
+"""Disks stall or fail, and no process crashes. No acknowledged write may be lost."""
+
+from contextlib import suppress
+
+import pytest
+
+from tests.faults.region import Region
+from tests.storage.sessions import Sessions
+from tests.stress.health import staying_healthy
+from tests.stress.limits import mount_volume, resize_volume
+from tests.stress.load import Load
+from tests.support.cluster import Cluster
+from tests.support.polling import wait_until
+from tests.support.processes import run
+from tests.support.shim import Disk
+
+SCOPES = pytest.mark.parametrize(("size", "faulty"), [(3, 1), (3, 3), (1, 1)], ids=["one_node", "all_nodes", "single"])
+
+
+def set_disks(hosts, state):
+    for host in hosts:
+        host.shim.set_disk(state)
+
+
+def wait_for_log(node, text, count=1):
+    wait_until(f"{node.name} logs {text!r}", lambda: node.log.read_text().count(text) >= count)
+
+
+@pytest.mark.parametrize("seconds", [5, 40, 120], ids="{}_s".format)
+@pytest.mark.parametrize("faulty", [1, 3], ids=["one_node", "all_nodes"])
+def test_reads_and_logouts_continue_during_a_stall(binaries, tmp_path, faulty, seconds):
+    with Cluster(binaries, tmp_path, eu=3) as cluster:
+        hosts = Region(cluster).hosts[:faulty]
+        serving = cluster.nodes[faulty % 3 :]
+        load = Load(cluster.start(), nodes=serving)
+        load.log_in()
+        with staying_healthy(serving if faulty == 3 else []):
+            set_disks(hosts, Disk.STALLED)
+            assert load.run(seconds, 100, workers=300, logouts=True).failures("read", "logout") == {}
+            if faulty == 3 and seconds > 30:
+                assert set(load.run(1, 10, mix={"update": 1}).outcomes) == {"update OVERLOADED"}
+                assert "has a stalled disk" in run(*cluster.command, "doctor", status=None)
+            set_disks(hosts, Disk.HEALTHY)
+            cluster.settle()
+            wait_until("writes succeed", lambda: not load.run(1, 100).failures(), timeout=5)
+        cluster.restart_together(binaries)
+        assert not any(map(load.undone_logouts, cluster.nodes))
+
+
+@SCOPES
+@pytest.mark.parametrize("fault", [Disk.FAILING_SYNCS, Disk.FULL], ids=["fsync", "write"])
+def test_restart_after_an_error_keeps_buffered_writes(binaries, tmp_path, size, faulty, fault):
+    with Cluster(binaries, tmp_path, eu=size) as cluster:
+        hosts = Region(cluster).hosts[:faulty]
+        cluster.start()
+        # The stall keeps these writes in memory until the error.
+        set_disks(hosts, Disk.STALLED)
+        created = [cluster.call("eu", "Create", options={"durability": "DURABILITY_BUFFERED"}) for _ in range(30)]
+        set_disks(hosts, fault)
+        for host in hosts:
+            wait_for_log(host.node, "will restart itself")
+        set_disks(hosts, Disk.HEALTHY)
+        for host in hosts:
+            wait_for_log(host.node, "node is up", 2)
+        cluster.settle()
+        assert all("session" in cluster.call("eu", "Get", sessionId=it["sessionId"]) for it in created)
+
+
+@SCOPES
+def test_outage_of_reads_is_not_mistaken_for_lost_data(binaries, tmp_path, size, faulty):
+    with Cluster(binaries, tmp_path, eu=size) as cluster:
+        hosts = Region(cluster).hosts[:faulty]
+        sessions = Sessions()
+        cluster.start()
+        for _ in range(2):
+            sessions.write(cluster.nodes[0], range(2_000))
+        cluster.restart_together(binaries)
+        set_disks(hosts, Disk.FAILING_READS)
+        for host in hosts:
+            with suppress(OSError):
+                sessions.check(host.node)
+        wait_for_log(hosts[0].node, "will restart itself")
+        hosts[0].node.kill()
+        hosts[0].node.start(binaries)
+        wait_for_log(hosts[0].node, "will start when it recovers")
+        set_disks(hosts, Disk.HEALTHY)
+        for node in cluster.nodes:
+            sessions.wait_until_served(node)
+
+
+@pytest.mark.parametrize("files", ["segments/db", "log/*"], ids=["database", "log"])
+@pytest.mark.parametrize("faulty", [1, 3], ids=["one_node", "all_nodes"])
+def test_peers_replace_a_bad_sector(binaries, tmp_path, faulty, files):
+    with Cluster(binaries, tmp_path, eu=3) as cluster:
+        hosts = Region(cluster).hosts[:faulty]
+        sessions = Sessions()
+        sessions.write(cluster.start().nodes[0], range(2_000))
+        for index, host in enumerate(hosts, 1):
+            host.shim.set_bad_sector(min((host.node.directory / "data").glob(files)), index * 400_000)
+        cluster.restart_together(binaries)
+        for host in hosts:
+            wait_for_log(host.node, "the disk returned a read error")
+            sessions.wait_until_served(host.node)
+
+
+@pytest.mark.parametrize("is_killed", [False, True], ids=["restarting", "killed"])
+@pytest.mark.parametrize("victim", ["log", "database"])
+def test_page_cache_hides_no_failed_fsync(binaries, tmp_path, victim, is_killed):
+    """The kernel's own behavior, on a thinly provisioned device that briefly runs out of blocks."""
+    with Cluster(binaries, tmp_path, eu=1) as cluster:
+        cluster.configure()
+        (node,) = cluster.nodes
+        pool = tmp_path / "pool"
+        data = node.directory / "data"
+        mount_volume(cluster, pool, 512)
+        run("mkfs.ext4", "-q", "-b", 4096, "-O", "^has_journal", pool / "disk", "400M")
+        data.mkdir()
+        run("mount", "-o", "loop", pool / "disk", data)
+        cluster.callback(run, "umount", "--lazy", data)
+        node.start(binaries)
+        node.wait_until_ready()
+        created = []
+
+        def log_in():
+            changes = {"setAttributes": {"cart": {"text": "x" * 5_000}}}
+            for _ in range(100):
+                created.append(cluster.call("eu", "Create", changes=changes, options={"durability": "DURABILITY_SYNCED"}))
+
+        log_in()
+        run("sync", "--file-system", data)
+        run("dd", "if=/dev/zero", f"of={pool}/filler", "bs=1M", status=1)
+        if victim == "log":
+            with pytest.raises(AssertionError):
+                log_in()
+        wait_for_log(node, "will restart itself")
+        if is_killed:
+            node.kill()
+        resize_volume(pool, 1_024)
+        if is_killed:
+            node.start(binaries)
+        wait_for_log(node, "node is up", 2)
+        node.wait_until_ready()
+        log_in()
+        node.stop()
+        run("umount", data)
+        run("mount", "-o", "loop", pool / "disk", data)
+        node.start(binaries)
+        node.wait_until_ready()
+        assert all("session" in cluster.call("eu", "Get", sessionId=it["sessionId"]) for it in created)

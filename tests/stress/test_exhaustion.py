@@ -1,0 +1,117 @@
+"""A crawler creates anonymous sessions until there is no room for more."""
+
+import re
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from tests.stress.health import staying_healthy
+from tests.stress.limits import mount_volume, resize_volume
+from tests.stress.load import Load
+from tests.support.cluster import Cluster
+from tests.support.polling import wait_until
+from tests.support.processes import run
+from tests.support.shim import Shim
+
+CRAWLER = {"anonymous": 1}
+DISK_MIB = 300
+MEMORY_MIB = 160
+
+
+def prepare(cluster, config=""):
+    """Returns the clock of all nodes."""
+    clock = Shim(cluster.directory / "clock")
+    cluster.configure(config)
+    for node in cluster.nodes:
+        node.launcher = clock.launcher
+    return clock
+
+
+def start(cluster, binaries):
+    for node in cluster.nodes:
+        node.start(binaries)
+    cluster.settle()
+
+
+def crawl_until_rejected(cluster, crawler, site):
+    """Continues for a while after the first rejection."""
+    rejections = []
+
+    def is_full():
+        crawling = threads.submit(crawler.run, 5, mix=CRAWLER)
+        assert site.run(5, 50, workers=200, logouts=True).failures("read", "update", "login", "logout") == {}
+        rejections.append(crawling.result().outcomes["anonymous NAMESPACE_FULL"])
+        return sum(map(bool, rejections)) >= 4
+
+    with staying_healthy(cluster.nodes), ThreadPoolExecutor() as threads:
+        wait_until("the crawler is rejected", is_full, timeout=600)
+
+
+def expire_anonymous_sessions(cluster, clock, hours=1):
+    clock.set_clock_offset(hours * 3_600)
+
+    def has_recovered():
+        usages = [node.metric("sojourn_write_restriction") for node in cluster.nodes]
+        return not any(usages) and all(node.is_ready() for node in cluster.nodes)
+
+    wait_until("the cluster accepts all writes", has_recovered, timeout=300, interval=1, ignore=(OSError,))
+    cluster.settle(300)
+
+
+@pytest.mark.parametrize("small_regions", [("eu", "us"), ("us",)], ids=["both_regions", "other_region"])
+def test_crawler_cannot_fill_the_disks(binaries, tmp_path, small_regions):
+    with Cluster(binaries, tmp_path, eu=3, us=1) as cluster:
+        clock = prepare(cluster)
+        for node in cluster.nodes:
+            if node.region in small_regions:
+                mount_volume(cluster, node.directory / "data", DISK_MIB)
+        start(cluster, binaries)
+        site = Load(cluster)
+        site.log_in()
+        crawler = Load(cluster, nodes=cluster.nodes[:3], value_bytes=3_000)
+        for cycle in (1, 2):
+            crawl_until_rejected(cluster, crawler, site)
+            assert "is short of disk space" in run(*cluster.command, "doctor", status=None)
+            expire_anonymous_sessions(cluster, clock, cycle)
+            wait_until("new visitors get sessions", lambda: not crawler.run(5, 500, mix=CRAWLER).failures())
+        assert not any(map(site.undone_logouts, cluster.nodes))
+
+
+def test_crawler_cannot_exhaust_the_memory(binaries, tmp_path):
+    with Cluster(binaries, tmp_path, eu=3) as cluster:
+        clock = prepare(cluster, f'engine.cache_bytes_max = "{MEMORY_MIB}MiB"')
+        start(cluster, binaries)
+        site = Load(cluster)
+        site.log_in()
+        crawl_until_rejected(cluster, Load(cluster, "grpc", is_pipelined=True, value_bytes=10), site)
+        assert "is short of memory" in run(*cluster.command, "doctor", status=None)
+        expire_anonymous_sessions(cluster, clock)
+        for node in cluster.nodes:
+            peak_kib = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())[1]
+            assert int(peak_kib) <= MEMORY_MIB << 10
+            assert site.undone_logouts(node) == 0
+
+
+def test_upgrade_recovers_a_cluster_that_is_full(binaries, old_binaries, tmp_path):
+    with Cluster(binaries, tmp_path, eu=3) as cluster:
+        clock = prepare(cluster)
+        for node in cluster.nodes:
+            mount_volume(cluster, node.directory / "data", DISK_MIB)
+        start(cluster, old_binaries)
+        site = Load(cluster)
+        site.log_in()
+        crawler = Load(cluster, value_bytes=3_000)
+        wait_until("the disks are full", lambda: not crawler.run(2, mix=CRAWLER).goodput, timeout=300)
+        for node in cluster.nodes:
+            node.kill()
+            node.start(binaries)
+
+        def follows_advice():
+            for node in cluster.nodes:
+                if advice := re.search(r"add (\d+) MiB", node.log.read_text()):
+                    resize_volume(node.directory / "data", DISK_MIB + int(advice[1]))
+            return not site.run(10, 100).failures()
+
+        clock.set_clock_offset(3_600)
+        wait_until("the site works", follows_advice, timeout=300)

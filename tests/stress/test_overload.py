@@ -1,0 +1,128 @@
+"""A region receives three times the requests that it can serve."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.faults.region import REDIS_SETTINGS
+from tests.stress.health import staying_healthy
+from tests.stress.limits import cpu_quota
+from tests.stress.load import Load
+from tests.support.cluster import Cluster
+from tests.support.redis_server import running_redis
+
+# The load generator needs the other core.
+REGION_CORES = 0.9
+CONNECTIONS = 3_000
+RECOVERY_S = 5
+STYLES = pytest.mark.parametrize("is_pipelined", [False, True], ids=["pooled", "pipelined"])
+
+
+@pytest.fixture
+def seconds(pytestconfig):
+    return pytestconfig.option.stress_seconds
+
+
+def limit_cpu(cluster, nodes, cores):
+    for node in nodes:
+        cluster.enter_context(cpu_quota(node.process.pid, cores / len(nodes)))
+
+
+def overload(load, seconds, capacity, *, is_unlimited=False):
+    """A Redis or gRPC pipeline has no limit on the requests in flight."""
+    result = load.run(seconds, 3 * capacity, workers=round(7 * capacity) if is_unlimited else CONNECTIONS, logouts=True)
+    print(f"capacity {capacity:,.0f} per second, goodput under overload {result.goodput / capacity:.0%}")
+    # The client's last requests have already had two seconds to time out.
+    load.run(RECOVERY_S - 2, capacity / 3, workers=CONNECTIONS // 3)
+    return result, load.run(2, capacity / 3, workers=CONNECTIONS // 3)
+
+
+def check(cluster, load, capacity, during, after):
+    assert during.failures("logout") == {}
+    assert {name.split()[1] for name in during.failures()} <= {"OVERLOADED", "TIMED_OUT", "timeout", "unsent"}
+    assert during.outcomes["login ok"] > 0
+    assert during.goodput >= 0.6 * capacity
+    assert after.failures() == {}
+    assert not any(map(load.undone_logouts, cluster.nodes))
+
+
+@STYLES
+@pytest.mark.parametrize("protocol", ["redis", "http", "grpc"])
+@pytest.mark.parametrize("size", [3, 5], ids="{}_nodes".format)
+def test_overload_only_slows_a_region_down(binaries, tmp_path, seconds, size, protocol, is_pipelined):
+    with Cluster(binaries, tmp_path, eu=size) as cluster:
+        load = Load(cluster.start(), protocol, is_pipelined=is_pipelined)
+        load.log_in()
+        limit_cpu(cluster, cluster.nodes, REGION_CORES)
+        with staying_healthy(cluster.nodes):
+            capacity = load.run(6).goodput
+            results = overload(load, seconds, capacity, is_unlimited=is_pipelined and protocol != "http")
+        check(cluster, load, capacity, *results)
+
+
+def test_node_joins_an_overloaded_region(binaries, tmp_path, seconds):
+    with Cluster(binaries, tmp_path, eu=4) as cluster:
+        cluster.configure()
+        newcomer = cluster.nodes.pop()
+        for node in cluster.nodes:
+            node.start(binaries)
+        cluster.settle()
+        load = Load(cluster)
+        load.log_in(10_000)
+        limit_cpu(cluster, cluster.nodes, REGION_CORES)
+        capacity = load.run(6).goodput
+        with staying_healthy(cluster.nodes):
+            newcomer.start(binaries)
+            limit_cpu(cluster, [newcomer], REGION_CORES / 3)
+            results = overload(load, seconds, capacity)
+        cluster.nodes.append(newcomer)
+        cluster.settle()
+        check(cluster, load, capacity, *results)
+
+
+@STYLES
+def test_control_with_redis(binaries, tmp_path, seconds, is_pipelined):
+    with Cluster(binaries, tmp_path) as stack:
+        master = stack.enter_context(running_redis(*REDIS_SETTINGS))
+        settings = [*REDIS_SETTINGS, f"replicaof 127.0.0.1 {master.port}"]
+        replicas = [stack.enter_context(running_redis(*settings)) for _ in range(2)]
+        load = Load(stack, control_port=master.port, is_pipelined=is_pipelined)
+        load.log_in()
+        # With Sojourn's quota, the generator could not overload it.
+        limit_cpu(stack, [master, *replicas], REGION_CORES / 6)
+        during, _ = overload(load, seconds, load.run(6).goodput, is_unlimited=is_pipelined)
+        assert during.goodput > 0
+
+
+@pytest.mark.parametrize("is_healing", [False, True], ids=["connected", "healing"])
+def test_small_region_serves_beside_a_saturated_one(binaries, tmp_path, seconds, is_healing):
+    with Cluster(binaries, tmp_path, eu=3, us=3) as cluster, ThreadPoolExecutor() as threads:
+        cluster.start(with_wan=True)
+        large, small = cluster.nodes[:3], cluster.nodes[3:]
+        flood = Load(cluster, "grpc", nodes=large, is_pipelined=True)
+        site = Load(cluster, nodes=small)
+        flood.log_in()
+        site.log_in()
+        cluster.settle()
+        if is_healing:
+            with cluster.wan.partitioned():
+                flood.run(10, workers=600, mix={"update": 1})
+        limit_cpu(cluster, large, 1.2)
+        limit_cpu(cluster, small, 0.3)
+        with staying_healthy(small):
+            flooding = threads.submit(flood.run, seconds, workers=600, mix={"update": 1}, logouts=True)
+            assert site.run(seconds, 60, workers=300, logouts=True).success_share >= 0.99
+            assert flooding.result().failures("logout") == {}
+        assert not any(map(flood.undone_logouts, small)), "logouts must overtake the backlog"
+        assert not any(map(site.undone_logouts, large))
+
+
+def test_flood_of_unknown_cookies_hides_no_new_login(binaries, tmp_path):
+    with Cluster(binaries, tmp_path, eu=1, us=1) as cluster, ThreadPoolExecutor() as threads:
+        near, far = cluster.start("api.lookups_per_second_max = 1", with_wan=True).nodes
+        flood = threads.submit(Load(cluster, nodes=[near]).run, 5, 1_000, workers=600, mix={"unknown": 1})
+        with near.connect() as reader, far.connect() as writer:
+            for key in (f"sess:{number:032}" for number in range(20)):
+                writer.text("SET", key, "new")
+                assert reader.text("GET", key) == "new"
+        assert flood.result().failures() == {}
