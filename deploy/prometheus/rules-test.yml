@@ -19,6 +19,7 @@ tests:
       - {series: 'sojourn_peer_lag_seconds{instance="eu-2", peer="us-1"}', values: '1x10'}
       - {series: 'sojourn_clock_offset_seconds{instance="eu-1"}', values: '-0.4x10'}
       - {series: 'sojourn_call_errors_total{instance="eu-1", reason="OVERLOADED"}', values: '0+600x10'}
+      - {series: 'sojourn_write_restriction{instance="eu-1", resource="memory"}', values: '1x10'}
     alert_rule_test:
       - {eval_time: 3m, alertname: SojournNodeDown, exp_alerts: []}
     promql_expr_test:
@@ -32,6 +33,7 @@ tests:
           - {labels: '{alertname="SojournOverloaded"}', value: 1}
           - {labels: '{alertname="SojournReplicationLags"}', value: 1}
           - {labels: '{alertname="SojournRevocationsStale"}', value: 1}
+          - {labels: '{alertname="SojournWritesRestricted"}', value: 1}
       - expr: count by (instance) (ALERTS{alertname="SojournDiskFills", alertstate="firing"})
         eval_time: 15m
         exp_samples: [{labels: '{instance="eu-1"}', value: 1}, {labels: '{instance="eu-2"}', value: 1}]

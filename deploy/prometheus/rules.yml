@@ -54,6 +54,15 @@ groups:
           summary: Node {{ $labels.instance }} has only {{ $value | humanize1024 }}B of free disk space
           remedy: Free up disk space or move the node to a larger disk before writes start to fail.
           runbook_url: docs/operate/alerts.md#sojourndiskfills
+      - alert: SojournWritesRestricted
+        # The restriction ends briefly whenever sessions expire.
+        expr: max by (resource) (max_over_time(sojourn_write_restriction[1m])) > 0
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: New sessions are being rejected for lack of {{ $labels.resource }}
+          remedy: Run `sojourn doctor`, which names the region. Add disk space or memory, or repair its storage.
+          runbook_url: docs/operate/alerts.md#sojournwritesrestricted
       - alert: SojournRevocationsStale
         expr: max by (region) (sojourn_revocations_age_seconds) > 30
         for: 1m
