@@ -173,7 +173,7 @@ pub trait Replica: LocalStorageView + Send + Sync + 'static {
     /// Delays local writes until the monotonic time `until`. A zero duration ends the delay.
     fn throttle_writes(&self, until: Duration);
 
-    /// Unstable. Returns whether the log's buffer has room for more than logouts.
+    /// Unstable. Returns whether the log's buffer has room for more than touches and logouts.
     #[doc(hidden)]
     fn has_spare_log_buffer(&self) -> bool {
         true

@@ -94,7 +94,11 @@ pub(crate) async fn watch_resources(coordinator: Arc<RequestCoordinator>, replic
         let space = Shortage::of_space(&replication.exchange_resource_usage(usage), region);
         // A node of any region may be the one that expires a partition's sessions.
         engine.hurry_sweeps(space.is_some());
-        let stall = Shortage::of_stall(engine.log_write_age(), disk_timeout, region);
+        let mut stall = Shortage::of_stall(engine.log_write_age(), disk_timeout, region);
+        if let Some(stall) = stall.as_mut().filter(|_| !engine.has_spare_log_buffer()) {
+            // Writes would only wait, and block the reads behind them in a Redis pipeline.
+            stall.restriction = Restriction::NoWrites;
+        }
         let worst = space.into_iter().chain(stall).max_by_key(|shortage| shortage.restriction);
         if coordinator.growth.shortage() != worst {
             match &worst {

@@ -14,7 +14,7 @@ impl Engine {
         started_at.map_or(Duration::ZERO, |at| self.shared.env.clock.monotonic().saturating_sub(at))
     }
 
-    /// Unstable. Returns whether the log's buffer has room for more than logouts.
+    /// Unstable. Returns whether the log's buffer has room for more than touches and logouts.
     #[doc(hidden)]
     #[must_use]
     pub fn has_spare_log_buffer(&self) -> bool {

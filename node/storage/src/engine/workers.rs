@@ -97,6 +97,11 @@ impl Engine {
 }
 
 impl EngineShared {
+    /// Returns by how much this node shortens a period, up to an eighth, so that replicas do not work in step.
+    pub(super) fn stagger_ms(&self, period_ms: u64) -> u64 {
+        period_ms / 64 * u64::from(self.local_origin().replica.0 % 8)
+    }
+
     async fn save_log(self: &Arc<Self>) -> Result<(), EngineError> {
         self.run_store_operation(|shared| shared.log.save(&*shared.store)).await
     }
@@ -140,30 +145,33 @@ async fn run_log_writer(shared: Arc<EngineShared>) {
 }
 
 async fn run_checkpoint_loop(shared: Arc<EngineShared>) {
-    let interval = Duration::from_millis(shared.config.checkpoint_interval_ms);
+    let interval_ms = shared.config.checkpoint_interval_ms;
     let mut pacing = CheckpointPacing::default();
     loop {
-        tokio::select! {
+        let is_requested = tokio::select! {
             biased;
-            () = shared.checkpoint_request_notify.notified() => {}
-            () = tokio::time::sleep(interval) => {
+            () = shared.checkpoint_request_notify.notified() => true,
+            () = tokio::time::sleep(Duration::from_millis(interval_ms - shared.stagger_ms(interval_ms))) => {
                 let trimmed = shared.truncate_log_if_too_large().await;
                 // If trimming failed, run the checkpoint anyway, so that a disk failure takes the error path
                 // below.
                 if trimmed.is_ok() && !shared.should_checkpoint(&mut pacing) {
                     continue;
                 }
+                false
             }
-        }
+        };
         pacing = shared.new_checkpoint_pacing();
-        if let Err(error) = shared.run_checkpoint().await {
+        let outcome =
+            if is_requested { shared.run_checkpoint().await } else { shared.run_paced_checkpoint().await };
+        if let Err(error) = outcome {
             sojourn_base::error!(%error, "checkpoint failed");
             // Without checkpoints, writes would soon stall. A failed log makes the node restart itself.
             shared.log.mark_failed(&error.to_string());
             return;
         }
         // The checkpoint has unpinned the records that it wrote, so they can now be evicted.
-        shared.evict_until_within_limit();
+        shared.evict_on_blocking_thread().await;
         shared.rebuild_digests().await;
     }
 }

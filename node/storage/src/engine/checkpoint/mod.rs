@@ -20,6 +20,7 @@ mod withheld;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use sojourn_model::session::Partition;
 
@@ -43,6 +44,10 @@ const CHECKPOINT_AT_LOG_TO_DIRTY_RATIO: u64 = 4;
 /// changes between its snapshot and its write is in memory twice.
 const PARTITION_GROUPS_PER_CHECKPOINT: usize = 32;
 const CHECKPOINT_BATCH_BYTES_MIN: usize = 4 << 20;
+/// Small in tests, so that their writes race with snapshots.
+const SNAPSHOT_RECORDS_PER_STEP: usize = if cfg!(test) { 2 } else { 1_024 };
+/// A periodic checkpoint pauses after each partition for this many times as long as its write took.
+const PAUSE_TO_WORK_RATIO: u32 = 2;
 
 /// Tracks log growth and elapsed intervals since the last checkpoint, to decide when to run the next one.
 #[derive(Default)]
@@ -91,6 +96,19 @@ impl EngineShared {
     /// Writes all changed records to the store and syncs it. Afterward, if the log is over its size limit,
     /// deletes the old log blocks that crash recovery no longer needs.
     pub(super) async fn run_checkpoint(self: &Arc<Self>) -> Result<(), EngineError> {
+        self.checkpoint_progress.is_awaited.store(true, Ordering::Relaxed);
+        self.write_checkpoint().await
+    }
+
+    /// Runs a checkpoint that leaves most of the CPU time to requests, until something waits for it.
+    pub(super) async fn run_paced_checkpoint(self: &Arc<Self>) -> Result<(), EngineError> {
+        // The pauses would apply to a running checkpoint too.
+        let is_running = self.checkpoint_lock.try_lock().is_err();
+        self.checkpoint_progress.is_awaited.store(is_running, Ordering::Relaxed);
+        self.write_checkpoint().await
+    }
+
+    async fn write_checkpoint(self: &Arc<Self>) -> Result<(), EngineError> {
         let _checkpoint_guard = self.checkpoint_lock.lock().await;
         sojourn_base::debug!("starting a checkpoint");
         let running = RunningCheckpoint(self);
@@ -98,9 +116,10 @@ impl EngineShared {
             .max(CHECKPOINT_BATCH_BYTES_MIN);
         let mut partitions = (0..).map(Partition).zip(&self.partition_states);
         let mut written_cells = Vec::new();
-        while let Some(group) = self.snapshot_next_partition_group(&mut partitions, group_bytes) {
-            let mut unwritten_bytes = group.iter().map(|(_, _, snapshot)| snapshot.dirty_bytes).sum();
-            running.on_snapshot_taken(unwritten_bytes);
+        while let Some(group) =
+            self.snapshot_next_partition_group(&running, &mut partitions, group_bytes).await
+        {
+            let mut unwritten_bytes: usize = group.iter().map(|(_, _, snapshot)| snapshot.dirty_bytes).sum();
             // Sync the log first. If records survived a crash without their log entries, this node could not
             // send those writes to peers as entries. The log and the database are separate files, so only a
             // sync orders their writes.
@@ -114,10 +133,12 @@ impl EngineShared {
                         shared.report_checkpoint_progress(unwritten_bytes + remaining_bytes);
                     })
                 };
+                let started_at = self.env.clock.monotonic();
                 let are_deltas_correct = self.run_store_operation(write).await?;
                 assert!(are_deltas_correct, "a record merged with its delta differs from the session");
                 self.report_checkpoint_progress(unwritten_bytes);
                 written_cells.push(cell);
+                self.pause_checkpoint(self.env.clock.monotonic().saturating_sub(started_at)).await;
             }
         }
         if !written_cells.is_empty() {
@@ -131,24 +152,50 @@ impl EngineShared {
         self.truncate_log(0).await.map(drop)
     }
 
+    /// The pauses of one checkpoint add up to at most one interval.
+    async fn pause_checkpoint(&self, work: Duration) {
+        let is_awaited = &self.checkpoint_progress.is_awaited;
+        let pause_max =
+            Duration::from_millis(self.config.checkpoint_interval_ms) / (self.config.partition_count + 1);
+        let pause = pause_max.min(work * PAUSE_TO_WORK_RATIO);
+        if pause >= Duration::from_millis(1)
+            && !is_awaited.load(Ordering::Relaxed)
+            && tokio::time::timeout(pause, self.checkpoint_request_notify.notified()).await.is_ok()
+        {
+            is_awaited.store(true, Ordering::Relaxed);
+            // The request may concern a partition that is already written.
+            self.checkpoint_request_notify.notify_one();
+        }
+    }
+
     /// Snapshots the changed records of the next partitions that `partitions` yields. Stops once those
     /// records total at least `group_bytes`. Returns `None` if no remaining partition has changes.
-    fn snapshot_next_partition_group<'c>(
+    async fn snapshot_next_partition_group<'c>(
         &self,
+        running: &RunningCheckpoint<'_>,
         partitions: impl Iterator<Item = (Partition, &'c SharedPartitionState)>,
         group_bytes: usize,
     ) -> Option<Vec<(Partition, &'c SharedPartitionState, CheckpointSnapshot)>> {
-        let now = self.env.clock.monotonic();
+        let mut budget = SNAPSHOT_RECORDS_PER_STEP;
         let mut group = Vec::new();
         let mut bytes = 0;
         for (partition, cell) in partitions {
-            let snapshot = self.with_partition_lock(cell, |state| {
+            self.with_partition_lock(cell, |state| {
                 self.bound_unknown_expiries(state);
-                let mut snapshot = state.start_checkpoint(now, self.config.base_bytes_min)?;
-                let keys = snapshot.dirty_records.iter().map(|record| record.key);
-                snapshot.batch = self.displaced_records.lock().checkpoint(keys);
-                Some(snapshot)
+                let (_, dirty_bytes) = state.cached_and_dirty_bytes();
+                state.start_checkpoint(self.env.clock.monotonic(), self.config.base_bytes_min, |keys| {
+                    running.on_snapshot_started(dirty_bytes);
+                    self.displaced_records.lock().checkpoint(keys.iter().copied())
+                });
             });
+            let snapshot = loop {
+                let snapshot = cell.state.lock().collect_snapshot(&mut budget);
+                if budget > 0 {
+                    break snapshot;
+                }
+                tokio::task::yield_now().await;
+                budget = SNAPSHOT_RECORDS_PER_STEP;
+            };
             let Some(snapshot) = snapshot else { continue };
             bytes += snapshot.dirty_bytes;
             group.push((partition, cell, snapshot));

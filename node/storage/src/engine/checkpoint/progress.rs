@@ -5,7 +5,7 @@
 //!
 //! The counters are only heuristics for admission, so they need not be updated together.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crate::engine::shared::EngineShared;
 
@@ -16,6 +16,8 @@ const LOCAL_SHARE_DIVISOR: usize = 4;
 
 #[derive(Default)]
 pub(in crate::engine) struct CheckpointProgress {
+    /// Whether something waits for the running checkpoint, which must then not pause.
+    pub(super) is_awaited: AtomicBool,
     /// The size of the records that are in a snapshot, but not in the store yet.
     unwritten_bytes: AtomicUsize,
     /// Replaces a dirty limit that was just lowered, until the checkpoint has worked off the difference.
@@ -49,8 +51,8 @@ impl CheckpointProgress {
 pub(super) struct RunningCheckpoint<'a>(pub(super) &'a EngineShared);
 
 impl RunningCheckpoint<'_> {
-    pub(super) fn on_snapshot_taken(&self, bytes: usize) {
-        self.0.checkpoint_progress.unwritten_bytes.store(bytes, Ordering::Relaxed);
+    pub(super) fn on_snapshot_started(&self, bytes: usize) {
+        self.0.checkpoint_progress.unwritten_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 }
 

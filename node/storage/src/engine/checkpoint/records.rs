@@ -35,6 +35,7 @@ impl EngineShared {
             self.require_database_purge()?;
         }
         snapshot.batch.put(Tree::Partitions, PartitionKey(partition).encode(), snapshot.encoded_metadata);
+        snapshot.dirty_records.sort_unstable_by_key(|record| record.key);
         let mut records = snapshot.dirty_records.into_iter();
         let mut are_deltas_correct = true;
         let unconfirmed_parts = RefCell::new(VecDeque::new());

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use sojourn_model::session::{Key, Partition, SessionView};
@@ -27,6 +28,8 @@ enum SweepAction {
 
 /// The number of records that the expiry scan reads at a time.
 const RECORDS_PER_PAGE: usize = 256;
+/// All replicas sweep simultaneously, so yielding is not enough under a CPU quota.
+const PAUSE_BETWEEN_PAGES: Duration = Duration::from_millis(1);
 
 impl EngineShared {
     /// Scans a partition and deletes its expired records. Sessions that appear idle are only queued, because
@@ -83,6 +86,7 @@ impl EngineShared {
             if after.is_none() {
                 break;
             }
+            tokio::time::sleep(PAUSE_BETWEEN_PAGES).await;
         }
         // Skip the last partition. It is the global partition, which stores principals and policies instead
         // of sessions.

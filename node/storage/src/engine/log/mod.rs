@@ -32,7 +32,7 @@ use crate::store::{Store, StoreError, Tree};
 /// each time.
 const QUEUED_BLOCKS_TO_WAKE_WRITER: usize = 4;
 
-/// The limit on unwritten entries divided by this value is a reserve above it, for logouts and their replication.
+/// The limit on unwritten entries divided by this value is the size of each reserve above it.
 const BUFFER_RESERVE_DIVISOR: usize = 2;
 
 /// How far the log writer has written and synced the log. Callers watch this to learn when their entries are
@@ -171,8 +171,8 @@ impl ReplicationLog {
     }
 
     /// Applies backpressure by waiting until the size of the unwritten entries is below its limit.
-    pub(super) async fn wait_for_buffer_capacity(&self, may_use_reserve: bool) -> Result<(), EngineError> {
-        if self.has_buffer_capacity(may_use_reserve) {
+    pub(super) async fn wait_for_buffer_capacity(&self, reserves: usize) -> Result<(), EngineError> {
+        if self.has_buffer_capacity(reserves) {
             return Ok(());
         }
         let mut progress = self.writer_progress.subscribe();
@@ -182,7 +182,7 @@ impl ReplicationLog {
             if let Some(failed) = &progress.borrow_and_update().failure_reason {
                 return Err(EngineError::not_ready(failed.as_ref()));
             }
-            if self.has_buffer_capacity(may_use_reserve) {
+            if self.has_buffer_capacity(reserves) {
                 return Ok(());
             }
             self.writer_wakeup.notify_one();
@@ -193,9 +193,9 @@ impl ReplicationLog {
     }
 
     /// Returns whether the log has not failed and the size of its unwritten entries is below the limit.
-    pub(super) fn has_buffer_capacity(&self, may_use_reserve: bool) -> bool {
+    pub(super) fn has_buffer_capacity(&self, reserves: usize) -> bool {
         let log_state = self.state.lock();
-        let reserve = if may_use_reserve { self.unwritten_bytes_max / BUFFER_RESERVE_DIVISOR } else { 0 };
+        let reserve = self.unwritten_bytes_max / BUFFER_RESERVE_DIVISOR * reserves;
         !log_state.has_failed && log_state.unwritten_bytes < self.unwritten_bytes_max.saturating_add(reserve)
     }
 

@@ -25,8 +25,10 @@ pub(super) struct CacheSlot {
     pub(super) encoded_record: Option<Bytes>,
     /// Whether the slot has changes that are not yet in the store, and therefore must not be evicted.
     pub(super) is_pinned: bool,
-    /// Whether the next checkpoint must write this record.
+    /// Whether the record has changed since it was last added to a snapshot.
     pub(super) is_dirty: bool,
+    /// The partition's `checkpoint_parity` at the last change.
+    pub(super) checkpoint_parity: bool,
     /// Whether the record was accessed since the CLOCK eviction algorithm last examined it.
     pub(super) is_recently_used: bool,
     /// Whether this record's hash has yet to be added to the partition's digest. A record that is large or

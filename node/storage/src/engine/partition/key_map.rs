@@ -12,9 +12,12 @@
 use prefetch_index::prefetch_index;
 use sojourn_model::session::{Key, Partition};
 
-/// The average number of entries per bucket right after the map is rebuilt. The map is rebuilt when the
+/// The average number of entries per bucket right after a shard is rebuilt. It is rebuilt when the
 /// average grows to twice this value, or falls to a quarter of it.
 const TARGET_BUCKET_LEN: usize = 8;
+/// The global partition has a record for every user. It is split by this many bits, so that no rebuild blocks it for long.
+const GLOBAL_SHARD_BITS: u32 = 8;
+const GLOBAL_PREFIX_BITS: u32 = 16;
 
 /// The range of keys that belong to a partition. Only the first eight bytes of a key are considered, as a
 /// big-endian number.
@@ -31,11 +34,20 @@ impl PartitionKeyRange {
     pub(in crate::engine) fn for_partition(partition: Partition, partition_count: u32) -> Self {
         let is_global = partition == Partition::global(partition_count);
         let (prefix, shared_prefix_bits) =
-            if is_global { (u16::MAX, 16) } else { (partition.0, partition_count.ilog2()) };
+            if is_global { (u16::MAX, GLOBAL_PREFIX_BITS) } else { (partition.0, partition_count.ilog2()) };
         Self {
             lowest_key_leading_bits: u64::from(prefix).rotate_right(shared_prefix_bits),
             shared_prefix_bits,
         }
+    }
+
+    fn split_into_shards(self) -> impl Iterator<Item = Self> {
+        let bits = if self.shared_prefix_bits == GLOBAL_PREFIX_BITS { GLOBAL_SHARD_BITS } else { 0 };
+        let shared_prefix_bits = self.shared_prefix_bits + bits;
+        (0..1_u64 << bits).map(move |index| Self {
+            lowest_key_leading_bits: self.lowest_key_leading_bits | index.rotate_right(shared_prefix_bits),
+            shared_prefix_bits,
+        })
     }
 
     /// Returns how far into the range `key` lies, as a fraction from 0 to 1 in units of 2^-64. Keys outside
@@ -58,15 +70,13 @@ fn scale_fraction_to_index(fraction: u64, count: usize) -> (usize, u64) {
 #[derive(Debug)]
 pub(super) struct SortedKeyMap<V> {
     key_range: PartitionKeyRange,
-    /// The entries, divided into buckets of adjacent keys. Both the buckets and their entries are in key
-    /// order. There is always at least one bucket.
-    buckets: Vec<Vec<(Key, V)>>,
-    len: usize,
+    shards: Box<[Shard<V>]>,
 }
 
 impl<V> SortedKeyMap<V> {
     pub(super) fn new(key_range: PartitionKeyRange) -> Self {
-        Self { key_range, buckets: vec![Vec::new()], len: 0 }
+        let empty = |key_range| Shard { key_range, buckets: vec![Vec::new()], len: 0 };
+        Self { key_range, shards: key_range.split_into_shards().map(empty).collect() }
     }
 
     pub(super) fn key_range(&self) -> PartitionKeyRange {
@@ -74,17 +84,60 @@ impl<V> SortedKeyMap<V> {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.len
+        self.shards.iter().map(|shard| shard.len).sum()
     }
 
     pub(super) fn get_mut(&mut self, key: &Key) -> Option<&mut V> {
+        self.shards[self.shard_index(key)].get_mut(key)
+    }
+
+    /// Speeds up a later lookup of `key`, by prefetching the entries near its estimated position into the CPU cache.
+    pub(super) fn prefetch(&self, key: &Key) {
+        self.shards[self.shard_index(key)].prefetch(key);
+    }
+
+    pub(super) fn get_or_insert_with(&mut self, key: Key, value: impl FnOnce() -> V) -> &mut V {
+        self.shards[self.shard_index(&key)].get_or_insert_with(key, value)
+    }
+
+    pub(super) fn remove(&mut self, key: &Key) -> Option<V> {
+        self.shards[self.shard_index(key)].remove(key)
+    }
+
+    /// Returns the entries whose keys are greater than `key`, in key order. Returns all entries if `key` is
+    /// `None`.
+    pub(super) fn iter_after(&self, mut key: Option<Key>) -> impl Iterator<Item = &(Key, V)> {
+        let first = key.map_or(0, |key| self.shard_index(&key));
+        self.shards[first..].iter().flat_map(move |shard| shard.iter_after(key.take()))
+    }
+
+    /// Returns the same entries as [`Self::iter_after`], with mutable values.
+    pub(super) fn iter_mut_after(&mut self, mut key: Option<Key>) -> impl Iterator<Item = (&Key, &mut V)> {
+        let first = key.map_or(0, |key| self.shard_index(&key));
+        self.shards[first..].iter_mut().flat_map(move |shard| shard.iter_mut_after(key.take()))
+    }
+
+    fn shard_index(&self, key: &Key) -> usize {
+        scale_fraction_to_index(self.key_range.fractional_position_of_key(key), self.shards.len()).0
+    }
+}
+
+#[derive(Debug)]
+struct Shard<V> {
+    key_range: PartitionKeyRange,
+    /// The entries, divided into buckets of adjacent keys. Both the buckets and their entries are in key
+    /// order. There is always at least one bucket.
+    buckets: Vec<Vec<(Key, V)>>,
+    len: usize,
+}
+
+impl<V> Shard<V> {
+    fn get_mut(&mut self, key: &Key) -> Option<&mut V> {
         let (bucket, at) = self.locate_key(key);
         Some(&mut self.buckets[bucket][at.ok()?].1)
     }
 
-    /// Speeds up a later lookup of `key`: estimates its position from its value, and prefetches the nearby
-    /// entries into the CPU cache.
-    pub(super) fn prefetch(&self, key: &Key) {
+    fn prefetch(&self, key: &Key) {
         let (bucket, fraction) =
             scale_fraction_to_index(self.key_range.fractional_position_of_key(key), self.buckets.len());
         let entries = &self.buckets[bucket];
@@ -92,7 +145,7 @@ impl<V> SortedKeyMap<V> {
         (at.saturating_sub(2)..at + 4).for_each(|near| prefetch_index(entries, near));
     }
 
-    pub(super) fn get_or_insert_with(&mut self, key: Key, value: impl FnOnce() -> V) -> &mut V {
+    fn get_or_insert_with(&mut self, key: Key, value: impl FnOnce() -> V) -> &mut V {
         if self.len > 2 * TARGET_BUCKET_LEN * self.buckets.len() {
             self.rebuild_buckets();
         }
@@ -109,7 +162,7 @@ impl<V> SortedKeyMap<V> {
         &mut bucket[at].1
     }
 
-    pub(super) fn remove(&mut self, key: &Key) -> Option<V> {
+    fn remove(&mut self, key: &Key) -> Option<V> {
         let (bucket, at) = self.locate_key(key);
         let (_, value) = self.buckets[bucket].remove(at.ok()?);
         self.buckets[bucket].shrink_to_fit();
@@ -120,15 +173,12 @@ impl<V> SortedKeyMap<V> {
         Some(value)
     }
 
-    /// Returns the entries whose keys are greater than `key`, in key order. Returns all entries if `key` is
-    /// `None`.
-    pub(super) fn iter_after(&self, key: Option<Key>) -> impl Iterator<Item = &(Key, V)> {
+    fn iter_after(&self, key: Option<Key>) -> impl Iterator<Item = &(Key, V)> {
         let (bucket, at) = self.locate_first_entry_after(key);
         self.buckets[bucket..].iter().flatten().skip(at)
     }
 
-    /// Returns the same entries as [`Self::iter_after`], with mutable values.
-    pub(super) fn iter_mut_after(&mut self, key: Option<Key>) -> impl Iterator<Item = (&Key, &mut V)> {
+    fn iter_mut_after(&mut self, key: Option<Key>) -> impl Iterator<Item = (&Key, &mut V)> {
         let (bucket, at) = self.locate_first_entry_after(key);
         self.buckets[bucket..].iter_mut().flatten().skip(at).map(|(key, value)| (&*key, value))
     }
@@ -191,8 +241,10 @@ mod tests {
             keys in prop::collection::vec(any::<u128>(), 0..300),
             crowding_bits in prop_oneof![Just(0), 0..128_u32],
             partition in 0..3_u16,
+            is_in_global_range in any::<bool>(),
         ) {
-            let keys: Vec<Key> = keys.iter().map(|key| Key((key >> crowding_bits).to_be_bytes())).collect();
+            let prefix = if is_in_global_range { u128::MAX << 112 } else { 0 };
+            let keys: Vec<Key> = keys.iter().map(|key| Key((prefix | key >> crowding_bits).to_be_bytes())).collect();
             let (mut map, mut model) = (SortedKeyMap::new(PartitionKeyRange::for_partition(Partition(partition), 2)), BTreeMap::new());
             for (step, key) in keys.iter().chain(&keys).enumerate() {
                 if step < keys.len() {
@@ -209,7 +261,7 @@ mod tests {
                     prop_assert!(map.iter_after(None).copied().eq(model.clone()));
                 }
             }
-            prop_assert_eq!(map.buckets.len(), 1);
+            prop_assert!(map.shards.iter().all(|shard| shard.buckets.len() == 1));
         }
     }
 
@@ -225,7 +277,8 @@ mod tests {
             for key in keys.iter().filter(|key| key.partition(count) == Partition(partition)) {
                 map.get_or_insert_with(*key, || ());
             }
-            assert!(map.len() > 800 && map.buckets.iter().all(|bucket| bucket.len() < 5 * TARGET_BUCKET_LEN));
+            let mut buckets = map.shards.iter().flat_map(|shard| &shard.buckets);
+            assert!(map.len() > 800 && buckets.all(|bucket| bucket.len() < 5 * TARGET_BUCKET_LEN));
         }
     }
 }

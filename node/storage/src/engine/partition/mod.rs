@@ -53,11 +53,14 @@ use eviction_history::EvictionHistory;
 use idempotency::IdempotencyCache;
 use key_map::SortedKeyMap;
 use metadata::PartitionMetadata;
+use snapshot::PartialSnapshot;
 use vectors::ReceivedDots;
 
 /// A record of at least this many bytes is not hashed after every change. It is hashed only when the
 /// partition's digest is next requested.
 const DEFERRED_HASHING_THRESHOLD_BYTES: usize = 4 << 10;
+/// Limits how long that takes.
+const UNHASHED_RECORDS_MAX: usize = 1_024;
 
 /// The in-memory state of one partition.
 #[derive(Debug)]
@@ -82,9 +85,14 @@ pub(super) struct PartitionState {
     dirty_bytes: usize,
     changed_field_tracker: ChangedFieldTracker,
     is_checkpoint_running: bool,
+    /// Flips when a checkpoint starts. A dirty slot with the other value belongs in `partial_snapshot`.
+    checkpoint_parity: bool,
+    partial_snapshot: Option<PartialSnapshot>,
     /// The keys of the records that were merged with a whole record received from a peer. Such a merge is not
     /// written to the log, so only a checkpoint makes it durable.
     keys_with_unlogged_writes: BTreeSet<Key>,
+    /// The same, for the merges that the running checkpoint covers.
+    unlogged_keys_being_checkpointed: BTreeSet<Key>,
     is_metadata_dirty: bool,
     /// The keys of records whose full state must be fetched from a peer.
     incomplete_record_keys: BTreeSet<Key>,
@@ -138,6 +146,9 @@ impl PartitionState {
             dirty_bytes: 0,
             changed_field_tracker: ChangedFieldTracker::default(),
             is_checkpoint_running: false,
+            checkpoint_parity: false,
+            partial_snapshot: None,
+            unlogged_keys_being_checkpointed: BTreeSet::new(),
             keys_with_unlogged_writes: BTreeSet::new(),
             is_metadata_dirty: false,
             // The metadata does not say which incomplete records were lost on disk, so treat all of them as
@@ -284,6 +295,7 @@ impl PartitionState {
             filter.mark_record_changed(&key);
             state.iter().for_each(|state| filter.add_record(&key, state));
         }
+        self.add_to_snapshot_if_due(key);
         let is_touch = changed.is_touch();
         self.changed_field_tracker.track_change(&key, changed);
         debug_assert!(self.cached_record(&key) == old_state, "the old state differs from the cached state");
@@ -310,6 +322,7 @@ impl PartitionState {
         names: impl Iterator<Item = &'n str>,
     ) {
         self.logout_and_policy_change_filter.iter().for_each(|filter| filter.mark_record_changed(&key));
+        self.add_to_snapshot_if_due(key);
         let mut names = names.peekable();
         let is_touch = names.peek().is_none();
         self.changed_field_tracker.track_overwritten_attributes(&key, names);
@@ -347,6 +360,7 @@ impl PartitionState {
             encoded_record: change(old_state),
             is_pinned: true,
             is_dirty: true,
+            checkpoint_parity: self.checkpoint_parity,
             is_recently_used: true,
             has_changed_content: slot.has_changed_content || !is_touch,
             ..*slot
@@ -373,6 +387,9 @@ impl PartitionState {
         } else {
             self.dirty_keys.push(key);
         }
+        if self.keys_not_yet_hashed_into_digest.len() > UNHASHED_RECORDS_MAX {
+            self.digest();
+        }
         self.is_metadata_dirty = true;
     }
 
@@ -385,11 +402,11 @@ impl PartitionState {
     /// Returns whether a crash would lose writes that were merged from a peer's copy of a record. Such writes
     /// bypass the log, so they are not durable until the next checkpoint.
     pub(super) fn has_unlogged_writes(&self) -> bool {
-        !self.keys_with_unlogged_writes.is_empty()
+        !self.keys_with_unlogged_writes.is_empty() || !self.unlogged_keys_being_checkpointed.is_empty()
     }
 
     pub(super) fn record_has_unlogged_writes(&self, key: &Key) -> bool {
-        self.keys_with_unlogged_writes.contains(key)
+        self.keys_with_unlogged_writes.contains(key) || self.unlogged_keys_being_checkpointed.contains(key)
     }
 
     /// Prevents the log block `block` from being deleted until this partition's next checkpoint. Until then,

@@ -1,5 +1,9 @@
-//! Takes a snapshot of a partition's changes for a checkpoint, and updates the partition afterward. This
-//! module is pure: it uses no clock, randomness or I/O.
+//! Takes a snapshot of a partition's changes for a checkpoint, and updates the partition afterward.
+//!
+//! A snapshot is collected in steps, between which requests run. It still shows one moment, because a write first adds
+//! the state that it replaces.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::time::Duration;
 
@@ -22,6 +26,13 @@ pub(in crate::engine) struct CheckpointSnapshot {
     pub(in crate::engine) batch: Batch,
 }
 
+#[derive(Debug)]
+pub(super) struct PartialSnapshot {
+    collected: CheckpointSnapshot,
+    remaining_keys: Vec<Key>,
+    base_bytes_min: usize,
+}
+
 /// A changed record in a checkpoint snapshot.
 #[derive(Debug)]
 pub(in crate::engine) struct DirtyRecord {
@@ -42,49 +53,28 @@ pub(in crate::engine) struct WrittenRecord {
 }
 
 impl PartitionState {
-    /// Starts a checkpoint of this partition, and returns the data to write. Returns `None` if nothing has
-    /// changed, a checkpoint is already in progress, or the partition has moved to other nodes and is being
-    /// deleted.
+    /// Starts a checkpoint, unless nothing has changed, one is in progress, or the partition has moved to other nodes.
+    /// `related_changes` receives the changed keys.
     pub(in crate::engine) fn start_checkpoint(
         &mut self,
         now: Duration,
         base_bytes_min: usize,
-    ) -> Option<CheckpointSnapshot> {
+        related_changes: impl FnOnce(&[Key]) -> Batch,
+    ) {
         if !self.is_metadata_dirty || self.is_checkpoint_running || self.pending_disk_cleanup.is_some() {
-            return None;
+            return;
         }
         self.is_metadata_dirty = false;
         self.is_checkpoint_running = true;
-        let mut keys = std::mem::take(&mut self.dirty_keys);
-        keys.sort_unstable();
+        self.checkpoint_parity = !self.checkpoint_parity;
+        let mut remaining_keys = std::mem::take(&mut self.dirty_keys);
         if sojourn_model::injected_bug!(CheckpointAheadOfRecords) {
-            self.dirty_keys.extend(keys.pop());
+            self.dirty_keys.extend(remaining_keys.pop());
         }
-        let dirty_bytes = std::mem::take(&mut self.dirty_bytes);
-        let digest = self.digest();
+        self.unlogged_keys_being_checkpointed.append(&mut self.keys_with_unlogged_writes);
         self.oldest_block_being_checkpointed = self.oldest_block_needed_for_recovery();
         self.oldest_uncheckpointed_block = None;
-        let slots = &mut self.cache_slots;
-        let deltas = &mut self.changed_field_tracker;
-        let snapshot_record = |key: &Key| {
-            let mut has_changed_content = true;
-            let encoded_record = slots.get_mut(key).and_then(|slot| {
-                // The slot stays pinned until `on_record_written`, because the store still has the old state.
-                slot.is_dirty = false;
-                has_changed_content = std::mem::take(&mut slot.has_changed_content);
-                slot.encoded_record.clone()
-            });
-            let is_large =
-                encoded_record.as_ref().is_some_and(|encoded_record| encoded_record.len() >= base_bytes_min);
-            let (allows_delta, delta_fields) =
-                match deltas.take_tracked_changes_for_checkpoint(*key, is_large) {
-                    None => (!has_changed_content, None),
-                    Some(ChangedRecordParts::Fields(fields)) if is_large => (true, Some(Box::new(fields))),
-                    Some(_) => (false, None),
-                };
-            DirtyRecord { key: *key, encoded_record, allows_delta, delta_fields }
-        };
-        let dirty_records = keys.iter().map(snapshot_record).collect();
+        let digest = self.digest();
         let needs_digest_rebuild = self.digest_rebuild.is_some();
         let encoded_metadata = PartitionMetadata::encode(
             &self.received_dots,
@@ -95,7 +85,52 @@ impl PartitionState {
             &self.deleted_expiries,
             now,
         );
-        Some(CheckpointSnapshot { dirty_records, dirty_bytes, encoded_metadata, batch: Batch::default() })
+        let collected = CheckpointSnapshot {
+            dirty_records: Vec::with_capacity(remaining_keys.len()),
+            dirty_bytes: std::mem::take(&mut self.dirty_bytes),
+            encoded_metadata,
+            batch: related_changes(&remaining_keys),
+        };
+        self.partial_snapshot = Some(PartialSnapshot { collected, remaining_keys, base_bytes_min });
+    }
+
+    /// Collects records until `budget` is 0. Returns the snapshot once it is complete. There is none if the partition has
+    /// been released since the start.
+    pub(in crate::engine) fn collect_snapshot(&mut self, budget: &mut usize) -> Option<CheckpointSnapshot> {
+        while *budget > 0 {
+            let Some(key) = self.partial_snapshot.as_mut()?.remaining_keys.pop() else {
+                return self.partial_snapshot.take().map(|snapshot| snapshot.collected);
+            };
+            self.add_to_snapshot_if_due(key);
+            *budget -= 1;
+        }
+        None
+    }
+
+    /// Call this before changing a cached record or its tracked fields.
+    pub(super) fn add_to_snapshot_if_due(&mut self, key: Key) {
+        let Some(snapshot) = &mut self.partial_snapshot else { return };
+        let Some(slot) = self.cache_slots.get_mut(&key) else { return };
+        if !slot.is_dirty || slot.checkpoint_parity == self.checkpoint_parity {
+            return;
+        }
+        // The slot stays pinned until `on_record_written`, because the store still has the old state.
+        slot.is_dirty = false;
+        let has_changed_content = std::mem::take(&mut slot.has_changed_content);
+        let encoded_record = slot.encoded_record.clone();
+        let is_large = encoded_record.as_ref().is_some_and(|record| record.len() >= snapshot.base_bytes_min);
+        let (allows_delta, delta_fields) =
+            match self.changed_field_tracker.take_tracked_changes_for_checkpoint(key, is_large) {
+                None => (!has_changed_content, None),
+                Some(ChangedRecordParts::Fields(fields)) if is_large => (true, Some(Box::new(fields))),
+                Some(_) => (false, None),
+            };
+        snapshot.collected.dirty_records.push(DirtyRecord {
+            key,
+            encoded_record,
+            allows_delta,
+            delta_fields,
+        });
     }
 
     /// Lets the cache evict a record that the store now returns, unless it has changed again. A tombstone is kept for
@@ -122,13 +157,11 @@ impl PartitionState {
     }
 
     /// Records that the checkpoint has been synced to disk. Changes that were merged from a peer's copy have
-    /// no log entry, so they become durable only now. Removes their records from `keys_with_unlogged_writes`,
-    /// unless a record has changed again.
+    /// no log entry, so they become durable only now.
     pub(in crate::engine) fn on_checkpoint_synced(&mut self) {
         // If the sync fails, the log can still be truncated, and has the only copy of these writes.
         self.oldest_block_being_checkpointed = None;
-        self.keys_with_unlogged_writes
-            .retain(|key| self.cache_slots.get_mut(key).is_some_and(|slot| slot.is_dirty));
+        self.unlogged_keys_being_checkpointed.clear();
     }
 
     /// Returns the oldest log block that crash recovery would need for this partition.
@@ -163,15 +196,21 @@ mod tests {
             partition.mark_record_has_unlogged_writes(key);
         };
         let start = |partition: &mut PartitionState| {
-            let snapshot = partition.start_checkpoint(Duration::ZERO, usize::MAX).unwrap();
-            Vec::from_iter(snapshot.dirty_records.iter().map(|taken| taken.key))
+            partition.start_checkpoint(Duration::ZERO, usize::MAX, |_| Batch::default());
+        };
+        let collect = |partition: &mut PartitionState| {
+            let records = partition.collect_snapshot(&mut 9).unwrap().dirty_records;
+            Vec::from_iter(records.into_iter().map(|taken| (taken.key, taken.encoded_record.unwrap())))
         };
         let unchanged = Key([1; 16]);
         let rewritten = Key([2; 16]);
         [rewritten, unchanged, rewritten].into_iter().for_each(|key| write(&mut partition, key, "old"));
         partition.retain_block_until_checkpoint(7);
-        assert_eq!(start(&mut partition), [unchanged, rewritten]);
+        start(&mut partition);
+        assert!(partition.collect_snapshot(&mut 1).is_none());
+        write(&mut partition, rewritten, "interim");
         write(&mut partition, rewritten, "new");
+        assert_eq!(collect(&mut partition), [(unchanged, "old".into()), (rewritten, "old".into())]);
         for key in [unchanged, rewritten] {
             partition.on_record_written(WrittenRecord { key, delta_fields: None, is_tombstone: false });
         }
@@ -187,6 +226,7 @@ mod tests {
             partition.record_has_unlogged_writes(&rewritten)
                 && !partition.record_has_unlogged_writes(&unchanged)
         );
-        assert_eq!(start(&mut partition), [rewritten]);
+        start(&mut partition);
+        assert_eq!(collect(&mut partition), [(rewritten, "new".into())]);
     }
 }

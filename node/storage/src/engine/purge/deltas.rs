@@ -37,7 +37,7 @@ impl EngineShared {
             }
         }
         self.run_checkpoint().await?;
-        self.evict_until_within_limit();
+        self.evict_on_blocking_thread().await;
         Ok(())
     }
 

@@ -74,7 +74,9 @@ impl PurgeWorker {
                 self.purge_log(mark).await?;
             }
             if self.schedule.database_stage == DatabaseStage::Idle
-                && self.schedule.is_database_due(self.limit, now_ms)
+                && self
+                    .schedule
+                    .is_database_due(self.limit, now_ms + self.shared.stagger_ms(self.limit.ms / 2))
             {
                 self.start_database_purge(now_ms).await?;
             }

@@ -3,6 +3,7 @@
 //! Only clean records can be evicted. A dirty record stays in memory until a checkpoint has written it.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::engine::Engine;
@@ -82,6 +83,13 @@ impl EngineShared {
         let bytes_max = self.cache_limit_bytes.load(Ordering::Relaxed);
         if self.cache_bytes.load(Ordering::Relaxed).saturating_sub(bytes_max) > bytes_max / 32 {
             self.checkpoint_request_notify.notify_one();
+        }
+    }
+
+    pub(in crate::engine) async fn evict_on_blocking_thread(self: &Arc<Self>) {
+        if self.cache_bytes.load(Ordering::Relaxed) > self.cache_limit_bytes.load(Ordering::Relaxed) {
+            // An error means that the engine has stopped.
+            let _ = self.run_blocking(Self::evict_until_within_limit).await;
         }
     }
 

@@ -175,7 +175,7 @@ impl EngineShared {
             });
             if let Some(page) = page {
                 // A scan of cached records would otherwise never let requests and leases run.
-                if page.0.len() >= RECORDS_PER_YIELD_MIN {
+                if page.0.len() >= RECORDS_PER_YIELD_MIN || page.1.is_some() {
                     tokio::task::yield_now().await;
                 }
                 return Ok(page);

@@ -26,6 +26,19 @@ enum WriteClass {
     Local,
     /// A replicated write or a cleanup. Each of their few tasks waits for one write at a time.
     Background,
+    /// A touch, which is part of reading a session. It waits in the queue too.
+    Touch,
+}
+
+impl WriteClass {
+    /// Returns how many of the log buffer's reserves the write may use while the disk is stalled.
+    fn log_reserves(self) -> usize {
+        match self {
+            Self::Local => 0,
+            Self::Touch => 1,
+            Self::Urgent | Self::Background => 2,
+        }
+    }
 }
 
 impl Engine {
@@ -82,7 +95,13 @@ impl EngineShared {
     }
 
     fn classify_local_write(&self, partition: Partition, command: &Command) -> WriteClass {
-        if self.is_urgent(partition, command) { WriteClass::Urgent } else { WriteClass::Local }
+        match command {
+            _ if self.is_urgent(partition, command) => WriteClass::Urgent,
+            Command::Touch => WriteClass::Touch,
+            Command::Update(update) if update.changes.is_empty() => WriteClass::Touch,
+            Command::WriteRedisKey(write) if write.changes.is_empty() => WriteClass::Touch,
+            _ => WriteClass::Local,
+        }
     }
 
     /// Returns whether `command` may be part of a logout, which backpressure on other writes must not delay.
@@ -97,7 +116,7 @@ impl EngineShared {
 
     fn has_write_capacity(&self, class: WriteClass) -> bool {
         self.replica_id.load(Ordering::Acquire) != 0
-            && self.log.has_buffer_capacity(class != WriteClass::Local)
+            && self.log.has_buffer_capacity(class.log_reserves())
             && self.are_dirty_bytes_within_limit(class)
     }
 
@@ -109,7 +128,7 @@ impl EngineShared {
                 self.dirty_bytes.load(Ordering::Relaxed) <= limit.saturating_add(2 * reserve)
             }
             WriteClass::Background => self.unstored_bytes() <= limit.saturating_add(reserve),
-            WriteClass::Local => {
+            WriteClass::Local | WriteClass::Touch => {
                 let turn_limit = self.checkpoint_progress.local_turn_limit_bytes();
                 self.unstored_bytes() <= turn_limit.clamp(limit, limit.saturating_add(reserve))
             }
@@ -128,9 +147,9 @@ impl EngineShared {
         }
         self.check_writable()?;
         let _waiting = self.disk_backlog.add_operation();
-        self.log.wait_for_buffer_capacity(class != WriteClass::Local).await?;
+        self.log.wait_for_buffer_capacity(class.log_reserves()).await?;
         let has_room = || self.are_dirty_bytes_within_limit(class);
-        if class != WriteClass::Local {
+        if matches!(class, WriteClass::Urgent | WriteClass::Background) {
             return self.request_checkpoints_until_done(has_room).await;
         }
         let stalled = self.stalled_writes.join(self.env.clock.monotonic());
