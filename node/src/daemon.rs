@@ -24,8 +24,8 @@ use tokio_util::sync::CancellationToken;
 use crate::check::Permissions;
 use crate::file_permissions::{self, PermissionsError};
 use crate::http_server::OperationsTls;
+use crate::long_polls::log_long_polls;
 use crate::memory_budget::MemoryBudget;
-use crate::probes::SharedVerdict;
 use crate::recover::recover_stopped_node;
 use crate::recovery_request::{RecoveryRequestError, RecoveryRequests};
 use crate::run::{DaemonResources, ProcessContext, run_with_resources};
@@ -199,7 +199,8 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
         return Ok(());
     }
     let memory_budget = MemoryBudget::divide(&mut config.engine, &mut config.replication, &mut config.api);
-    let env = supervise_workers(Environment::real());
+    memory_budget.limit_clients(&mut config);
+    let env = supervise_workers(log_long_polls(Environment::real()));
     let runtime = build_runtime()?;
     let logs = {
         let _on_runtime = runtime.enter();
@@ -252,13 +253,11 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
         notifier.extend_join_timeout(&mut config);
         let address = config.api.health_listen.clone();
         let connections_max = config.api.http_connections_max;
-        let verdict = SharedVerdict::default();
-        let routes = build_operations_http_router(&config, &process, verdict.clone(), &env)?;
+        let routes = build_operations_http_router(&config, &process, &env)?;
         let spawn = env.spawn.clone();
         let resources = DaemonResources {
             memory_budget: Some(memory_budget),
             operations_certificate: tls.as_ref().map(|tls| tls.certificate.clone()),
-            verdict,
             engine,
         };
         let run_node = async {
@@ -299,7 +298,6 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
 fn build_operations_http_router(
     config: &Settings,
     process: &ProcessContext,
-    verdict: SharedVerdict,
     env: &Environment,
 ) -> Result<axum::Router, RunError> {
     let metrics_login = config.api.metrics_need_login.then(|| process.token_endpoints.clone());
@@ -310,7 +308,6 @@ fn build_operations_http_router(
     let console_hosts = local_hosts.chain(config.api.console_hosts.clone()).collect();
     Ok(probes::probe_routes(
         process.serving.clone(),
-        verdict,
         process.metrics.clone(),
         metrics_login,
         tokens,
@@ -353,7 +350,7 @@ async fn open_store_or_stop(
     let serve_probes = async {
         // The regular start of the port reports these errors.
         if !config.api.health_listen.is_empty()
-            && let Ok(routes) = build_operations_http_router(config, process, SharedVerdict::default(), env)
+            && let Ok(routes) = build_operations_http_router(config, process, env)
         {
             let _ = http_server::serve_http(
                 &config.api.health_listen,

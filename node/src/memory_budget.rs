@@ -10,7 +10,9 @@ use std::time::Duration;
 use sojourn_base::telemetry::{
     available_memory_bytes, cache_bytes_for_memory_budget, default_record_cache_bytes, resident_memory_bytes,
 };
-use sojourn_config::ApiConfig;
+use sojourn_base::transport::TransportLimits;
+use sojourn_config::internal::Settings;
+use sojourn_config::{ApiConfig, HttpConfig, RedisConfig};
 use sojourn_replication::ReplicationConfig;
 use sojourn_storage::engine::{Engine, EngineConfig};
 
@@ -32,6 +34,15 @@ const INDEX_BYTES_MIN: usize = 16 << 20;
 /// A waiting request uses about 4 KiB, so this ratio lets all of them use an eighth of the budget.
 const BUDGET_BYTES_PER_IN_FLIGHT_REQUEST: usize = 32 << 10;
 const IN_FLIGHT_REQUESTS_MIN: usize = 4_096;
+
+/// With these ratios, the connections of one port use at most about a quarter of the budget.
+const BUDGET_BYTES_PER_REDIS_CONNECTION: usize = 64 << 10;
+const BUDGET_BYTES_PER_HTTP_CONNECTION: usize = 128 << 10;
+const BUDGET_BYTES_PER_GRPC_CONNECTION: usize = 256 << 10;
+/// A smaller budget does not lower the limits for clients any further.
+const RECOMMENDED_BYTES_MIN: usize = 256 << 20;
+/// Half of this fits the largest request.
+const CLIENT_BUFFER_BYTES_MIN: usize = 64 << 20;
 
 /// The memory that the whole process may use.
 #[derive(Clone, Copy, Debug)]
@@ -81,6 +92,39 @@ impl MemoryBudget {
         Self { process_bytes }
     }
 
+    /// Lowers the limits on connections and their buffers that still have their default values.
+    pub(crate) fn limit_clients(self, config: &mut Settings) {
+        let bytes = self.process_bytes.max(RECOMMENDED_BYTES_MIN);
+        let defaults = TransportLimits::default();
+        let limits = [
+            (
+                &mut config.redis.connections_max,
+                RedisConfig::default().connections_max,
+                bytes / BUDGET_BYTES_PER_REDIS_CONNECTION,
+            ),
+            (
+                &mut config.http.connections_max,
+                HttpConfig::default().connections_max,
+                bytes / BUDGET_BYTES_PER_HTTP_CONNECTION,
+            ),
+            (
+                &mut config.transport.connections_max,
+                defaults.connections_max,
+                bytes / BUDGET_BYTES_PER_GRPC_CONNECTION,
+            ),
+            (
+                &mut config.transport.client_buffer_bytes_max,
+                defaults.client_buffer_bytes_max,
+                CLIENT_BUFFER_BYTES_MIN.max(bytes / 8),
+            ),
+        ];
+        for (setting, default, share) in limits {
+            if *setting == default {
+                *setting = default.min(share);
+            }
+        }
+    }
+
     /// Returns the memory that is left once the cache has shrunk completely. Buffers may use a quarter of the budget.
     fn index_bytes_max(self) -> usize {
         (self.process_bytes / 4 * 3).saturating_sub(FIXED_BYTES).max(INDEX_BYTES_MIN)
@@ -99,9 +143,15 @@ impl MemoryBudget {
                 continue;
             };
             let limit = engine.cache_limit_bytes();
-            engine.set_cache_limit_bytes(controller.next_limit(limit, engine.cache_bytes(), resident_bytes));
-            if limit < engine.config().cache_bytes_max() {
-                engine.evict_ahead();
+            let next_limit = controller.next_limit(limit, engine.cache_bytes(), resident_bytes);
+            if limit.min(next_limit) < engine.config().cache_bytes_max() {
+                let engine = engine.clone();
+                // Evicting many records takes too long for a worker thread. This fails only at shutdown.
+                let _ = tokio::task::spawn_blocking(move || {
+                    engine.set_cache_limit_bytes(next_limit);
+                    engine.evict_ahead();
+                })
+                .await;
             }
             if resident_bytes > self.process_bytes && !std::mem::replace(&mut has_warned, true) {
                 tracing::warn!(

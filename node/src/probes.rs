@@ -17,8 +17,6 @@ use sojourn_files::quantity::parse_duration;
 use sojourn_grpc::Metrics;
 use sojourn_model::tokens::TokenIssuer;
 use sojourn_replication::PeerWaitReason;
-use sojourn_service::internal::readiness::Verdict;
-use tokio::sync::watch;
 
 use crate::token_endpoints;
 
@@ -27,16 +25,12 @@ const METRICS_CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0;
 
 const JWKS_CONTENT_TYPE: &str = "application/jwk-set+json";
 
-/// The latest readiness verdict. The cell is empty until the node has started.
-pub(crate) type SharedVerdict = Arc<OnceLock<watch::Receiver<Verdict>>>;
-
 /// Builds the routes for `/livez`, `/readyz`, `/metrics` and `/.well-known/jwks.json`.
 ///
 /// `/metrics` is available once the node has started. If `metrics_login` is set, it requires HTTP Basic
 /// authentication as one of the clients in `api.token_clients`.
 pub(crate) fn probe_routes(
     readiness: Arc<Readiness>,
-    verdict: SharedVerdict,
     metrics: Arc<OnceLock<Metrics>>,
     metrics_login: Option<token_endpoints::SharedTokenEndpoints>,
     tokens: TokenIssuer,
@@ -51,8 +45,7 @@ pub(crate) fn probe_routes(
     let ready = move |uri: Uri| {
         let response = readyz_response(
             uri.query(),
-            // A task copies the verdict to `readiness`, which can take seconds on a node that gets little CPU.
-            readiness.is_ready() && verdict.get().is_some_and(|verdict| verdict.borrow().is_ready()),
+            readiness.is_ready(),
             || started_node.get().map(Metrics::catch_up_lag),
             || started_node.get().map(Metrics::awaited_peers),
         );

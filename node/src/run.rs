@@ -37,7 +37,6 @@ use crate::admission::GrpcAdmissionControl;
 use crate::console::{Console, ConsoleDependencies};
 use crate::disk_watch::SharedEngine;
 use crate::memory_budget::MemoryBudget;
-use crate::probes::SharedVerdict;
 use crate::readiness::apply_verdicts;
 use crate::reload::{CredentialReloader, WatchedFileHashes};
 pub use crate::run_error::RunError;
@@ -79,7 +78,6 @@ pub(crate) struct DaemonResources {
     pub(crate) memory_budget: Option<MemoryBudget>,
     /// The certificate of the operations port, which the node reloads.
     pub(crate) operations_certificate: Option<Arc<ServerCertificate>>,
-    pub(crate) verdict: SharedVerdict,
     pub(crate) engine: SharedEngine,
 }
 
@@ -97,7 +95,7 @@ pub(crate) struct DaemonResources {
 /// Returns the error that prevented the node from starting, or that stopped it.
 pub(crate) async fn run_with_resources(
     process: &ProcessContext,
-    DaemonResources { memory_budget, operations_certificate, verdict, engine }: DaemonResources,
+    DaemonResources { memory_budget, operations_certificate, engine }: DaemonResources,
     config: Settings,
     env: Environment,
     store: Arc<dyn Store>,
@@ -181,7 +179,6 @@ pub(crate) async fn run_with_resources(
     }
     // Each process runs only one node, so these cells are still empty.
     let _ = engine.set(node.engine.clone());
-    let _ = verdict.set(node.grpc_api.watch_verdict());
     let _ = process.metrics.set(node.grpc_api.metrics());
     let _ = process.token_endpoints.set(node.grpc_api.token_endpoints(token_clients.clone()));
     let console = Console::new(ConsoleDependencies {

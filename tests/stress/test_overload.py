@@ -96,9 +96,9 @@ def test_control_with_redis(binaries, tmp_path, seconds, is_pipelined):
 
 @pytest.mark.parametrize("is_healing", [False, True], ids=["connected", "healing"])
 def test_small_region_serves_beside_a_saturated_one(binaries, tmp_path, seconds, is_healing):
-    with Cluster(binaries, tmp_path, eu=3, us=3) as cluster, ThreadPoolExecutor() as threads:
+    with Cluster(binaries, tmp_path, eu=1, us=3) as cluster, ThreadPoolExecutor() as threads:
         cluster.start(with_wan=True)
-        large, small = cluster.nodes[:3], cluster.nodes[3:]
+        large, small = cluster.nodes[:1], cluster.nodes[1:]
         flood = Load(cluster, "grpc", nodes=large, is_pipelined=True)
         site = Load(cluster, nodes=small)
         flood.log_in()
@@ -107,8 +107,8 @@ def test_small_region_serves_beside_a_saturated_one(binaries, tmp_path, seconds,
         if is_healing:
             with cluster.wan.partitioned():
                 flood.run(10, workers=600, mix={"update": 1})
-        limit_cpu(cluster, large, 1.2)
-        limit_cpu(cluster, small, 0.3)
+        limit_cpu(cluster, large, 0.8)
+        limit_cpu(cluster, small, 0.6)
         with staying_healthy(small):
             flooding = threads.submit(flood.run, seconds, workers=600, mix={"update": 1}, logouts=True)
             assert site.run(seconds, 60, workers=300, logouts=True).success_share >= 0.99

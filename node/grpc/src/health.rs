@@ -1,8 +1,5 @@
 //! The standard gRPC health and server reflection services.
 
-use std::sync::Arc;
-
-use sojourn_base::telemetry::Readiness;
 use sojourn_proto::FILE_DESCRIPTOR_SET;
 use sojourn_proto::session::v1::session_service_server::SERVICE_NAME;
 use tonic::service::Routes;
@@ -12,22 +9,16 @@ use tonic_health::server::health_reporter;
 
 use super::handler::RequestHandler;
 
-/// Creates the gRPC health service, and spawns a task that keeps the reported status and the `serving` flag
-/// up to date.
+/// Creates the gRPC health service, and spawns a task that keeps the reported status up to date.
 ///
 /// The readiness verdict is reported for the session service and for the empty service name, which stands for
 /// the whole server.
-pub(super) fn start_health_service(
-    handler: &RequestHandler,
-    serving: &Arc<Readiness>,
-) -> HealthServer<impl Health + use<>> {
+pub(super) fn start_health_service(handler: &RequestHandler) -> HealthServer<impl Health + use<>> {
     let (reporter, service) = health_reporter();
     let mut verdicts = handler.readiness.watch();
-    let serving = serving.clone();
     let task = async move {
         loop {
             let ready = verdicts.borrow_and_update().is_ready();
-            serving.set(ready);
             let status = if ready { ServingStatus::Serving } else { ServingStatus::NotServing };
             reporter.set_service_status("", status).await;
             reporter.set_service_status(SERVICE_NAME, status).await;

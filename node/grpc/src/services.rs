@@ -129,7 +129,6 @@ pub struct GrpcApi {
     membership_handle: MembershipHandle,
     disk_store: Arc<dyn Store>,
     stream_shutdown: StreamShutdown,
-    readiness_for_health_checks: Arc<Readiness>,
     tls: NodeTls,
     log_filter_handle: Option<Arc<LoggingHandle>>,
     access_rules: Arc<AccessRuleService>,
@@ -183,6 +182,7 @@ impl GrpcApi {
             parts.access.clone(),
             parts.tls.clone(),
             parts.endings.stopping.clone(),
+            parts.serving,
         );
         let handler = Arc::new(RequestHandler {
             readiness,
@@ -203,7 +203,6 @@ impl GrpcApi {
             membership_handle: parts.members,
             disk_store: parts.store,
             stream_shutdown: parts.endings,
-            readiness_for_health_checks: parts.serving,
             tls: parts.tls,
             log_filter_handle: parts.logs,
             access_rules,
@@ -366,7 +365,7 @@ impl GrpcApi {
             membership: self.membership_handle.clone(),
         })
         .max_decoding_message_size(bytes_max);
-        let health = health::start_health_service(&self.handler, &self.readiness_for_health_checks);
+        let health = health::start_health_service(&self.handler);
         let routes = self
             .application_routes()
             .add_service(cluster)

@@ -17,11 +17,16 @@ const UNAUTHENTICATED_BASE_BYTES: usize = 32 << 10;
 /// A connection reports its usage in steps of its allowance divided by this value, so that a busy connection
 /// does not take the shared lock for every small buffer.
 const REPORTING_STEPS_PER_ALLOWANCE: usize = 16;
+/// The allowances of all connections add up to a quarter of the budget, or to this.
+const TOTAL_ALLOWANCE_BYTES_MIN: usize = 16 << 20;
+/// The allowance of further connections.
+const REDUCED_ALLOWANCE_BYTES: usize = 4 << 10;
 
 /// The memory budget for request and response buffers that all client connections of a node share. One
 /// connection may use at most half of it.
 pub struct ClientBufferBudget {
     total_bytes_max: usize,
+    total_allowance_bytes: AtomicUsize,
     next_account_id: AtomicU64,
     usage_ledger: Mutex<BufferUsageLedger>,
 }
@@ -82,14 +87,28 @@ impl ClientBufferBudget {
 
     fn with_limit_name(total_bytes_max: usize, limit_name: &'static str) -> Arc<Self> {
         let usage_ledger = Mutex::new(BufferUsageLedger { limit_name, ..BufferUsageLedger::default() });
-        Arc::new(Self { total_bytes_max, next_account_id: AtomicU64::new(0), usage_ledger })
+        Arc::new(Self {
+            total_bytes_max,
+            total_allowance_bytes: AtomicUsize::new(0),
+            next_account_id: AtomicU64::new(0),
+            usage_ledger,
+        })
     }
 
     /// Starts tracking the buffer memory of a new connection.
     ///
     /// The first `bytes_exempt_from_budget` do not count toward the budget. A connection that stays within them takes
-    /// no shared lock, and is never closed to free memory.
-    pub fn register_connection(self: &Arc<Self>, bytes_exempt_from_budget: usize) -> ConnectionMemoryAccount {
+    /// no shared lock, and is never closed to free memory. If there are very many connections, only 4 KiB are exempt.
+    pub fn register_connection(
+        self: &Arc<Self>,
+        mut bytes_exempt_from_budget: usize,
+    ) -> ConnectionMemoryAccount {
+        if self.total_allowance_bytes.load(Ordering::Relaxed)
+            >= TOTAL_ALLOWANCE_BYTES_MIN.max(self.total_bytes_max / 4)
+        {
+            bytes_exempt_from_budget = bytes_exempt_from_budget.min(REDUCED_ALLOWANCE_BYTES);
+        }
+        self.total_allowance_bytes.fetch_add(bytes_exempt_from_budget, Ordering::Relaxed);
         ConnectionMemoryAccount(Arc::new(BufferAccountState {
             id: self.next_account_id.fetch_add(1, Ordering::Relaxed),
             budget: self.clone(),
@@ -124,6 +143,12 @@ impl ClientBufferBudget {
         {
             ledger.evict_connection(largest);
         }
+    }
+}
+
+impl Drop for BufferAccountState {
+    fn drop(&mut self) {
+        self.budget.total_allowance_bytes.fetch_sub(self.bytes_exempt_from_budget, Ordering::Relaxed);
     }
 }
 

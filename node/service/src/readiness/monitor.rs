@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sojourn_base::security::NodeTls;
+use sojourn_base::telemetry::Readiness;
 use sojourn_membership::NodeState;
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::cluster::v1::{ExcludedNode, InSyncState, InSyncStatus, NodeFault};
@@ -28,6 +29,8 @@ pub struct ReadinessMonitor {
     access_control: Arc<AccessControl>,
     tls: NodeTls,
     stopping: CancellationToken,
+    /// The flag that `/readyz` reports. A task that copied the verdict could lag by seconds on a starved node.
+    serving: Arc<Readiness>,
     evaluator: Mutex<ReadinessEvaluator>,
     verdicts: watch::Sender<Verdict>,
 }
@@ -40,6 +43,7 @@ impl ReadinessMonitor {
         access_control: Arc<AccessControl>,
         tls: NodeTls,
         stopping: CancellationToken,
+        serving: Arc<Readiness>,
     ) -> Arc<Self> {
         let verdicts =
             watch::Sender::new(Verdict { problems: vec![Problem::Starting], ..Verdict::default() });
@@ -49,6 +53,7 @@ impl ReadinessMonitor {
             access_control,
             tls,
             stopping,
+            serving,
             evaluator: Mutex::default(),
             verdicts,
         });
@@ -70,6 +75,7 @@ impl ReadinessMonitor {
         let mut evaluator = self.evaluator.lock();
         let verdict = evaluator.evaluate(self.observe(), self.coordinator.env.clock.monotonic());
         if *self.verdicts.borrow() != verdict {
+            self.serving.set(verdict.is_ready());
             let was_ready = self.verdicts.send_replace(verdict.clone()).is_ready();
             if verdict.is_ready() && !was_ready {
                 sojourn_base::info!("this node is ready");
