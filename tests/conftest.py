@@ -19,7 +19,7 @@ def pytest_addoption(parser):
     add("--old-binaries", type=Path, metavar="DIR", help="the binaries of the release to upgrade from")
     add("--legacy-binaries", type=Path, metavar="DIR", help="the binaries of 08c6f67b, whose data needs a migration")
     add("--old-package", type=Path, metavar="FILE", help="systemd: the Debian package to upgrade from")
-    add("--screenshots", type=Path, metavar="DIR", help="console: save screenshots in this directory")
+    add("--screenshots", type=Path, metavar="DIR", help="console, stress: save pictures in this directory")
     add("--seed", type=int, default=0, help="redis_contract: the first seed of the differential test")
     add("--stride", type=int, default=1, metavar="N", help="storage: inject only every Nth fault")
     add("--stress-seconds", type=int, default=60, metavar="N", help="stress: how long an overload lasts")

@@ -1,8 +1,11 @@
 """CPU quotas and small disks. Both need root."""
 
+import os
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+
+import pytest
 
 from tests.support.processes import run
 
@@ -18,6 +21,8 @@ def cpu_quota(pid: int, cores: float) -> Iterator[None]:
     own = CGROUPS / f"cpu{version_1}" if version_1 else CGROUPS / groups[""].lstrip("/")
     # In version 2, a cgroup that has processes cannot limit its children.
     group = (own if version_1 or own == CGROUPS else own.parent) / f"sojourn-stress-{pid}"
+    if not os.access(group.parent, os.W_OK):
+        pytest.skip("cannot create cgroups")
     group.mkdir()
     try:
         (group / ("cpu.cfs_quota_us" if version_1 else "cpu.max")).write_text(str(round(cores * PERIOD_US)))

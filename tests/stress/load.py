@@ -1,7 +1,6 @@
 """Controls the load generator."""
 
 import json
-import shutil
 import statistics
 import subprocess
 from collections import Counter
@@ -27,8 +26,7 @@ USERS = 2_000
 @cache
 def build_generator() -> Path:
     def build(directory: Path) -> None:
-        if not shutil.which("go"):
-            tools.apt("golang-go")
+        tools.go()
         run("go", "vet", cwd=SOURCE)
         run("go", "build", "-buildvcs=false", "-o", directory, cwd=SOURCE)
 
@@ -98,6 +96,10 @@ class Load:
         print(f"offered {rate:,.0f}, goodput {result.goodput:,.0f}: {printed['Goodput']} {result.failures()}")
         return result
 
+    def reconnect(self, workers: int) -> None:
+        """A closed connection is replaced after its first failure."""
+        self.run(1, workers=workers, mix={"unknown": 1})
+
     def log_in(self, users: int = USERS) -> None:
         """Half of the users are reserved for logouts."""
         total = Counter[str]()
@@ -106,7 +108,7 @@ class Load:
             total.update(self.run(1, workers=30, mix={"login": 1}).outcomes)
             return total["login ok"] >= users
 
-        wait_until("the users have logged in", has_enough)
+        wait_until("the users have logged in", has_enough, timeout=DEADLINE_S + users / 1_000)
 
     def undone_logouts(self, node: Node) -> int:
         assert self.logged_out

@@ -1,5 +1,6 @@
 """Disks stall or fail, and no process crashes. No acknowledged write may be lost."""
 
+import re
 from contextlib import suppress
 
 import pytest
@@ -113,7 +114,10 @@ def test_page_cache_hides_no_failed_fsync(binaries, tmp_path, victim, is_killed)
         pool = tmp_path / "pool"
         data = node.directory / "data"
         mount_volume(cluster, pool, 512)
-        run("mkfs.ext4", "-q", "-b", 4096, "-O", "^has_journal", pool / "disk", "400M")
+        run("mkfs.ext4", "-q", "-b", 4096, pool / "disk", "400M")
+        # Only writes of data may fail, or the file system itself would be corrupt. Inode 8 is its journal.
+        journal = re.findall(r"^\d[\d ]+$", run("debugfs", "-R", "blocks <8>", pool / "disk"), re.MULTILINE)[0].split()
+        run("fallocate", "--offset", int(journal[0]) * 4096, "--length", len(journal) * 4096, pool / "disk")
         data.mkdir()
         run("mount", "-o", "loop", pool / "disk", data)
         cluster.callback(run, "umount", "--lazy", data)

@@ -2,11 +2,10 @@
 
 import re
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
-from tests.stress.health import staying_healthy
+from tests.stress.health import peak_memory_mib, staying_healthy
 from tests.stress.limits import mount_volume, resize_volume
 from tests.stress.load import Load
 from tests.support.cluster import Cluster
@@ -74,6 +73,8 @@ def test_crawler_cannot_fill_the_disks(binaries, tmp_path, small_regions):
             crawl_until_rejected(cluster, crawler, site)
             assert "is short of disk space" in run(*cluster.command, "doctor", status=None)
             expire_anonymous_sessions(cluster, clock, cycle)
+            # The jump of the clocks has closed the connections.
+            site.reconnect(200)
             wait_until("new visitors get sessions", lambda: not crawler.run(5, 500, mix=CRAWLER).failures())
         assert not any(map(site.undone_logouts, cluster.nodes))
 
@@ -88,8 +89,7 @@ def test_crawler_cannot_exhaust_the_memory(binaries, tmp_path):
         assert "is short of memory" in run(*cluster.command, "doctor", status=None)
         expire_anonymous_sessions(cluster, clock)
         for node in cluster.nodes:
-            peak_kib = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())[1]
-            assert int(peak_kib) <= MEMORY_MIB << 10
+            assert peak_memory_mib(node) < MEMORY_MIB
             assert site.undone_logouts(node) == 0
 
 

@@ -1,19 +1,15 @@
 """A region receives three times the requests that it can serve."""
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 
 import pytest
 
-from tests.faults.region import REDIS_SETTINGS
 from tests.stress.health import staying_healthy
-from tests.stress.limits import cpu_quota
 from tests.stress.load import Load
+from tests.stress.regions import CONNECTIONS, REGION_CORES, limit_cpu, start_control, start_region
 from tests.support.cluster import Cluster
-from tests.support.redis_server import running_redis
 
-# The load generator needs the other core.
-REGION_CORES = 0.9
-CONNECTIONS = 3_000
 RECOVERY_S = 5
 STYLES = pytest.mark.parametrize("is_pipelined", [False, True], ids=["pooled", "pipelined"])
 
@@ -21,11 +17,6 @@ STYLES = pytest.mark.parametrize("is_pipelined", [False, True], ids=["pooled", "
 @pytest.fixture
 def seconds(pytestconfig):
     return pytestconfig.option.stress_seconds
-
-
-def limit_cpu(cluster, nodes, cores):
-    for node in nodes:
-        cluster.enter_context(cpu_quota(node.process.pid, cores / len(nodes)))
 
 
 def overload(load, seconds, capacity, *, is_unlimited=False):
@@ -51,9 +42,7 @@ def check(cluster, load, capacity, during, after):
 @pytest.mark.parametrize("size", [3, 5], ids="{}_nodes".format)
 def test_overload_only_slows_a_region_down(binaries, tmp_path, seconds, size, protocol, is_pipelined):
     with Cluster(binaries, tmp_path, eu=size) as cluster:
-        load = Load(cluster.start(), protocol, is_pipelined=is_pipelined)
-        load.log_in()
-        limit_cpu(cluster, cluster.nodes, REGION_CORES)
+        load = start_region(cluster, protocol, is_pipelined=is_pipelined)
         with staying_healthy(cluster.nodes):
             capacity = load.run(6).goodput
             results = overload(load, seconds, capacity, is_unlimited=is_pipelined and protocol != "http")
@@ -83,13 +72,7 @@ def test_node_joins_an_overloaded_region(binaries, tmp_path, seconds):
 @STYLES
 def test_control_with_redis(binaries, tmp_path, seconds, is_pipelined):
     with Cluster(binaries, tmp_path) as stack:
-        master = stack.enter_context(running_redis(*REDIS_SETTINGS))
-        settings = [*REDIS_SETTINGS, f"replicaof 127.0.0.1 {master.port}"]
-        replicas = [stack.enter_context(running_redis(*settings)) for _ in range(2)]
-        load = Load(stack, control_port=master.port, is_pipelined=is_pipelined)
-        load.log_in()
-        # With Sojourn's quota, the generator could not overload it.
-        limit_cpu(stack, [master, *replicas], REGION_CORES / 6)
+        load = start_control(stack, is_pipelined=is_pipelined)
         during, _ = overload(load, seconds, load.run(6).goodput, is_unlimited=is_pipelined)
         assert during.goodput > 0
 
@@ -104,12 +87,12 @@ def test_small_region_serves_beside_a_saturated_one(binaries, tmp_path, seconds,
         flood.log_in()
         site.log_in()
         cluster.settle()
-        if is_healing:
-            with cluster.wan.partitioned():
-                flood.run(10, workers=600, mix={"update": 1})
-        limit_cpu(cluster, large, 0.8)
-        limit_cpu(cluster, small, 0.6)
-        with staying_healthy(small):
+        with cluster.wan.partitioned() if is_healing else nullcontext():
+            flood.run(10 if is_healing else 1, workers=600, mix={"update": 1})
+            # Every node applies every write, so what counts is the CPU per node.
+            limit_cpu(cluster, large, 0.8)
+            limit_cpu(cluster, small, 3 * 0.2)
+        with staying_healthy(small, may_relink=is_healing):
             flooding = threads.submit(flood.run, seconds, workers=600, mix={"update": 1}, logouts=True)
             assert site.run(seconds, 60, workers=300, logouts=True).success_share >= 0.99
             assert flooding.result().failures("logout") == {}

@@ -1,15 +1,18 @@
-//! G11: slow or stalled disks in a whole region make no node unready.
+//! G11: while all disks of a region are slow or stalled, its nodes stay ready, and reads and logouts continue.
 //!
-//! No node crashes in such a run, so I3 and I28 excuse no lost write, and I17 requires service to return.
+//! I3 and I5 excuse no lost write after a region's disks have stalled, filled or failed, and I17 requires service to return.
 
 use super::Invariant;
-use crate::internal::plan::{Fault, Plan, PlannedFault, SimulationDetailLevel};
-use crate::internal::record::{NodeState, RunEvent};
-use crate::oracle::Oracle;
+use crate::internal::plan::{Action, CausalTokenChoice, Consistency, Durability, FaultClass};
+use crate::internal::record::{NodeState, RequestRejectionReason, RequestResult, RunEvent};
+use crate::oracle::{Oracle, TrackedRequest};
+
+/// With less, sessions can be evicted, and their requests then wait for the disk.
+const CACHE_BYTES_MIN: usize = 1 << 20;
 
 #[derive(Default)]
 pub(crate) struct RegionalStressInvariant {
-    is_stressed: bool,
+    is_stalled: bool,
 }
 
 impl Invariant for RegionalStressInvariant {
@@ -18,13 +21,30 @@ impl Invariant for RegionalStressInvariant {
     }
 
     fn check_event(&mut self, _: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        let plan = oracle.plan();
         match event {
-            RunEvent::FaultStarted { .. } => self.is_stressed = has_only_regional_stress(oracle.plan()),
-            RunEvent::FaultEnded { .. } => self.is_stressed = false,
-            RunEvent::NodeStateChanged { node, state } if self.is_stressed && *state != NodeState::Up => {
+            RunEvent::FaultStarted { .. } => {
+                self.is_stalled = plan.has_only_regional_stress()
+                    && plan.faults.iter().all(|planned| planned.fault.class() == FaultClass::SlowDisk);
+            }
+            RunEvent::FaultEnded { .. } => self.is_stalled = false,
+            _ if !self.is_stalled => {}
+            RunEvent::NodeStateChanged { node, state } if *state != NodeState::Up => {
                 return Err(format!(
                     "{node} stopped serving, although all disks of a region were equally slow"
                 ));
+            }
+            RunEvent::RequestCompleted {
+                operation_index,
+                is_retry,
+                result:
+                    RequestResult::OutcomeUnknown | RequestResult::Rejected(RequestRejectionReason::Unavailable),
+            } if plan.shape.cache_bytes_max >= CACHE_BYTES_MIN
+                && oracle
+                    .request((*operation_index, *is_retry))
+                    .is_some_and(|it| must_continue(it, oracle)) =>
+            {
+                return Err(format!("request {operation_index} failed, although it needs no disk"));
             }
             _ => {}
         }
@@ -32,14 +52,15 @@ impl Invariant for RegionalStressInvariant {
     }
 }
 
-fn has_only_regional_stress(plan: &Plan) -> bool {
-    let hits_whole_region = |planned: &PlannedFault| {
-        let Fault::SlowDisk { node, by_ms } = planned.fault else { return false };
-        let Some((region, _)) = plan.shape.region_and_zone_of_node(node) else { return false };
-        plan.shape.nodes_with_regions().filter(|(_, it)| *it == region).all(|(node, _)| {
-            plan.faults.contains(&PlannedFault { fault: Fault::SlowDisk { node, by_ms }, ..*planned })
-        })
-    };
-    // The core level has no in-sync sets.
-    plan.level == SimulationDetailLevel::FullStack && plan.faults.iter().all(hits_whole_region)
+fn must_continue(request: &TrackedRequest, oracle: &Oracle) -> bool {
+    let planned = &request.planned_operation;
+    // A tombstone is not cached.
+    let may_have_ended = oracle.plan().operations.iter().any(|other| {
+        other.session == planned.session && other.action == Action::Revoke && other.at_ms < planned.at_ms
+    });
+    matches!(planned.action, Action::Read | Action::Touch | Action::Revoke)
+        && (planned.action == Action::Read || planned.durability == Durability::Buffered)
+        && planned.consistency == Consistency::LocalOne
+        && planned.causal_token != CausalTokenChoice::Forged
+        && !may_have_ended
 }

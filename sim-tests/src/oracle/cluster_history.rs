@@ -416,7 +416,11 @@ impl ClusterHistory {
         // response was recorded.
         let mut losses = node.data_losses.iter().filter(|(at_us, _)| (from_us..=until_us).contains(at_us));
         losses.all(|(at_us, data_loss)| match data_loss {
-            DataLoss::UnsyncedWrites => is_on_disk(*at_us),
+            DataLoss::UnsyncedWrites => {
+                is_on_disk(*at_us)
+                    || matches!(persistence, WritePersistence::AwaitingLogSync)
+                        && self.plan.has_only_regional_stress()
+            }
             DataLoss::PossiblyAllWrites => false,
             DataLoss::WritesSinceBackup(backup_us) => applied_us < *backup_us && is_on_disk(*backup_us),
         })

@@ -11,6 +11,7 @@ mod login;
 mod operation;
 pub mod redis;
 mod shape;
+mod stress;
 
 pub(crate) use fault::FaultParameterSource;
 pub use fault::{

@@ -35,10 +35,10 @@ mod redis_failover;
 mod redis_long_freeze;
 mod redis_membership;
 mod redis_new_region;
-mod redis_stalled_region;
 mod redis_writer_lost;
 mod region_cut;
 mod region_lost;
+mod regional_stress;
 mod repair_outlives_writer;
 mod restarts_behind_a_repair;
 mod restarts_with_a_slow_clock;
@@ -161,7 +161,8 @@ pub const GENERATED_SCENARIOS: &[Scenario] = &[
     redis_membership::JOIN_WITHOUT_RAFT,
     redis_membership::DRAIN_ACROSS_CUT_LINK,
     redis_bad_node::BLOCKED_FIRST_NODE,
-    redis_stalled_region::SCENARIO,
+    regional_stress::STALLED_REGION,
+    regional_stress::ALL_DISKS_FAIL,
 ];
 
 /// Iterates over all scenarios: first the generated ones, then the regression tests.

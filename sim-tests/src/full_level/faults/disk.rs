@@ -9,10 +9,11 @@ use sojourn_node::store::{Crash, Tree};
 
 use super::super::node::SimNode;
 use super::super::world::SimulatedWorld;
-use super::active_fault::{FaultFromClosures, MaybeActiveFault};
+use super::active_fault::{ActiveFault, FaultFromClosures, FaultProgress, MaybeActiveFault};
 use super::power::inject_power_loss;
 use crate::internal::plan::{Fault, NodeId};
 use crate::internal::record::{DiskLoss, RunEvent};
+use crate::run_error::SimulationAborted;
 
 pub(super) fn inject_disk_fault(
     world: &mut SimulatedWorld,
@@ -57,18 +58,44 @@ fn inject_disk_failure(
     let node = world.reserve_node_for_fault(node)?;
     let errors_before = node.disk_error_count.load(Ordering::Relaxed);
     fail(&node);
-    let failing_node = node.clone();
-    Some(Box::new(FaultFromClosures {
-        check_if_fault_took_effect: move |_: &SimulatedWorld| {
-            failing_node.disk_error_count.load(Ordering::Relaxed) > errors_before
-        },
-        revert_fn: move |world: &mut SimulatedWorld| {
-            world.cut_power(&node, Crash::Clean);
-            repair_disk(&node);
-            world.start_node(&node);
-            world.nodes_in_use_by_active_faults.remove(&node.id);
-        },
-    }))
+    Some(Box::new(DiskFailure { node, errors_before, is_stopping: false }))
+}
+
+struct DiskFailure {
+    node: Arc<SimNode>,
+    errors_before: u64,
+    is_stopping: bool,
+}
+
+impl ActiveFault for DiskFailure {
+    fn has_had_effect(&self, _: &SimulatedWorld) -> bool {
+        self.node.disk_error_count.load(Ordering::Relaxed) > self.errors_before
+    }
+
+    fn advance(
+        &mut self,
+        world: &mut SimulatedWorld,
+        ending: bool,
+    ) -> Result<FaultProgress, SimulationAborted> {
+        let node = &self.node;
+        if !ending {
+            return Ok(FaultProgress::Active);
+        }
+        if !std::mem::replace(&mut self.is_stopping, true) {
+            if world.plan.has_only_regional_stress() {
+                node.request_shutdown();
+            } else {
+                world.cut_power(node, Crash::Clean);
+            }
+            repair_disk(node);
+        }
+        if node.is_running() {
+            return Ok(FaultProgress::Active);
+        }
+        world.start_node(node);
+        world.nodes_in_use_by_active_faults.remove(&node.id);
+        Ok(FaultProgress::Finished)
+    }
 }
 
 fn repair_disk(node: &SimNode) {

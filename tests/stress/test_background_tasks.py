@@ -1,0 +1,40 @@
+"""Measures the CPU time for which background tasks hold a node's only worker thread, with a million users."""
+
+import re
+
+from tests.stress.load import Load
+from tests.support.cluster import Cluster
+from tests.support.polling import wait_until
+
+USERS = 1_000_000
+CPU_US_MAX = 10_000
+# Frequent sweeps and database rewrites, and a cache that overflows.
+CONFIG = """
+telemetry.log_filter = "info,openraft=off,sojourn_node::long_polls=debug"
+engine.sweep_interval_ms = 30_000
+engine.log_age_ms_max = 120_000
+engine.cache_bytes_max = "1GiB"
+"""
+
+
+def test_background_tasks_yield(binaries, tmp_path, monkeypatch):
+    monkeypatch.setenv("TOKIO_WORKER_THREADS", "1")
+    with Cluster(binaries, tmp_path, eu=2) as cluster:
+        cluster.configure(CONFIG)
+        first, newcomer = cluster.nodes
+        first.start(binaries)
+        first.wait_until_ready()
+        load = Load(cluster, nodes=[first], is_pipelined=True, value_bytes=10)
+        load.log_in(USERS)
+        wait_until("every user has a record", lambda: first.metric("sojourn_records") >= 2 * USERS)
+        newcomer.start(binaries)
+        cluster.settle(600)
+        # Its first sweep reads every record from disk.
+        newcomer.restart()
+        load.run(45, 200, logouts=True)
+        logs = first.log.read_text() + newcomer.log.read_text()
+    polls = sorted((int(cpu_us), task) for task, cpu_us in re.findall(r'task="(.+)" cpu_us=(\d+)', logs))
+    longest = {task: cpu_us for cpu_us, task in polls}
+    print(f"longest polls, in microseconds: {longest}")
+    longest.pop("redis.connection", None)
+    assert max(longest.values()) <= CPU_US_MAX
