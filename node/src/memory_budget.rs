@@ -37,7 +37,7 @@ const IN_FLIGHT_REQUESTS_MIN: usize = 4_096;
 
 /// With these ratios, the connections of one port use at most about a quarter of the budget.
 const BUDGET_BYTES_PER_REDIS_CONNECTION: usize = 64 << 10;
-const BUDGET_BYTES_PER_HTTP_CONNECTION: usize = 128 << 10;
+const BUDGET_BYTES_PER_HTTP_CONNECTION: usize = 160 << 10;
 const BUDGET_BYTES_PER_GRPC_CONNECTION: usize = 256 << 10;
 /// A smaller budget does not lower the limits for clients any further.
 const RECOMMENDED_BYTES_MIN: usize = 256 << 20;

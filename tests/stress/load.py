@@ -100,12 +100,12 @@ class Load:
         """A closed connection is replaced after its first failure."""
         self.run(1, workers=workers, mix={"unknown": 1})
 
-    def log_in(self, users: int = USERS) -> None:
+    def log_in(self, users: int = USERS, workers: int = 30) -> None:
         """Half of the users are reserved for logouts."""
         total = Counter[str]()
 
         def has_enough() -> bool:
-            total.update(self.run(1, workers=30, mix={"login": 1}).outcomes)
+            total.update(self.run(1, workers=workers, mix={"login": 1}).outcomes)
             return total["login ok"] >= users
 
         wait_until("the users have logged in", has_enough, timeout=DEADLINE_S + users / 1_000)

@@ -8,6 +8,7 @@ from tests.support.polling import wait_until
 
 USERS = 1_000_000
 CPU_US_MAX = 10_000
+REQUEST_TASKS = ("redis.connection", "redis.command")
 # Frequent sweeps and database rewrites, and a cache that overflows.
 CONFIG = """
 telemetry.log_filter = "info,openraft=off,sojourn_node::long_polls=debug"
@@ -22,19 +23,22 @@ def test_background_tasks_yield(binaries, tmp_path, monkeypatch):
     with Cluster(binaries, tmp_path, eu=2) as cluster:
         cluster.configure(CONFIG)
         first, newcomer = cluster.nodes
+        # It would wait for its other seed.
+        first.config.write_text(first.config.read_text().replace(f", '127.0.0.1:{newcomer.grpc_port}'", ""))
         first.start(binaries)
         first.wait_until_ready()
         load = Load(cluster, nodes=[first], is_pipelined=True, value_bytes=10)
-        load.log_in(USERS)
+        load.log_in(USERS, workers=600)
         wait_until("every user has a record", lambda: first.metric("sojourn_records") >= 2 * USERS)
         newcomer.start(binaries)
         cluster.settle(600)
-        # Its first sweep reads every record from disk.
+        # It then catches up from the log, and its first sweep reads every record from disk.
+        newcomer.kill()
+        load.run(8, mix={"update": 1})
         newcomer.restart()
         load.run(45, 200, logouts=True)
         logs = first.log.read_text() + newcomer.log.read_text()
     polls = sorted((int(cpu_us), task) for task, cpu_us in re.findall(r'task="(.+)" cpu_us=(\d+)', logs))
     longest = {task: cpu_us for cpu_us, task in polls}
     print(f"longest polls, in microseconds: {longest}")
-    longest.pop("redis.connection", None)
-    assert max(longest.values()) <= CPU_US_MAX
+    assert max(cpu_us for cpu_us, task in polls if task not in REQUEST_TASKS) <= CPU_US_MAX

@@ -15,7 +15,7 @@ from tests.support.shim import Shim
 
 CRAWLER = {"anonymous": 1}
 DISK_MIB = 300
-MEMORY_MIB = 160
+MEMORY_MIB = 256
 
 
 def prepare(cluster, config=""):

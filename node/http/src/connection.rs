@@ -132,7 +132,9 @@ impl ConnectionState {
                 let Some(data) = frame.data_ref() else { continue };
                 check_size((read.bytes.len() + data.len()) as u64)?;
                 read.bytes.extend_from_slice(data);
-                read.memory.resize(read.bytes.capacity());
+                // hyper's own buffer grows with the body, up to this size.
+                read.memory
+                    .resize(read.bytes.capacity() + read.bytes.len().min(REQUEST_HEADER_BYTES_MAX as usize));
             }
             Ok::<(), Failure>(())
         };
@@ -208,7 +210,8 @@ async fn enforce_connection_limits(
         }
     }
     close_gracefully.cancel();
-    tokio::time::sleep(CLOSE_GRACE_PERIOD).await;
+    let slot = server.closing_slots.acquire().await;
+    slot.eviction_token.run_until_cancelled(tokio::time::sleep(CLOSE_GRACE_PERIOD)).await;
 }
 
 async fn serve_requests(

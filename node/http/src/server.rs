@@ -28,6 +28,8 @@ use crate::oidc::{Provider, ProviderClient};
 /// The maximum number of connections that have not presented a valid API key. They have their own limit, so
 /// that they cannot evict the connections that have.
 const ANONYMOUS_CONNECTIONS_MAX: usize = 1_024;
+/// How many connections beyond the limits may be finishing their requests.
+const CLOSING_CONNECTIONS_MAX: usize = 256;
 /// How long to wait after `accept` fails, for example because the process has run out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -118,6 +120,7 @@ pub struct HttpServer {
     /// Separate from `client_logouts`, because anyone can start one.
     pub(crate) provider_logouts: LogoutTasks,
     pub(crate) authenticated_slots: Arc<LruConnectionSlots>,
+    pub(crate) closing_slots: Arc<LruConnectionSlots>,
     anonymous_slots: Arc<LruConnectionSlots>,
     pub(crate) env: Environment,
     uses_tls: bool,
@@ -163,6 +166,7 @@ impl HttpServer {
             anonymous_slots: LruConnectionSlots::new(
                 config.connections_max.div_ceil(8).min(ANONYMOUS_CONNECTIONS_MAX),
             ),
+            closing_slots: LruConnectionSlots::new(CLOSING_CONNECTIONS_MAX),
             env: parts.env,
             uses_tls: config.uses_tls(),
             own_certificate: parts.files.certificate,

@@ -40,6 +40,7 @@ const REMOTE_PART_BYTES: usize = 16 << 10;
 /// How long a part waits for a busy neighbor, so that replication never stops.
 const RELAY_DELAY_MAX: Duration = Duration::from_millis(100);
 const RELAY_CHECK_INTERVAL: Duration = Duration::from_millis(2);
+const HANDLING_TIME_PER_YIELD: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
 struct RemotePacing {
@@ -73,6 +74,8 @@ struct FrameReader<'a> {
     /// The size of the consecutive batches whose acknowledgment may have been held back.
     unhurried_bytes: usize,
     queued_bytes: usize,
+    /// The time spent on frames since the last yield.
+    handling_time: Duration,
     /// Why no more frames can be read. The link closes once the queued batches are applied.
     end: Option<LinkCloseReason>,
 }
@@ -108,8 +111,18 @@ impl FrameReader<'_> {
 
     /// Reads and handles one frame. This method is cancel-safe.
     async fn read_frame(&mut self) {
+        if self.handling_time >= HANDLING_TIME_PER_YIELD {
+            // Reset it first, because `read_during` can cancel this future at every yield.
+            self.handling_time = Duration::ZERO;
+            tokio::task::yield_now().await;
+        }
         self.end = match self.frames.message().await {
-            Ok(Some(frame)) => self.handle_frame(frame).err(),
+            Ok(Some(frame)) => {
+                let started_at = self.context.env.clock.monotonic();
+                let outcome = self.handle_frame(frame);
+                self.handling_time += self.context.env.clock.monotonic().saturating_sub(started_at);
+                outcome.err()
+            }
             Ok(None) => Some(LinkCloseReason::ClosedByPeer),
             Err(status) => Some(status.into()),
         };
@@ -191,6 +204,7 @@ impl ReplicationContext {
             batches: VecDeque::new(),
             unhurried_bytes: 0,
             queued_bytes: 0,
+            handling_time: Duration::ZERO,
             end: None,
         };
         let Err(end) = self.apply_frames(peer, &mut reader, &mut decoder).await;

@@ -15,6 +15,9 @@ use super::{region_wire, wire};
 use crate::batch;
 use crate::core::{PeerControlMessage, RegionMessage};
 
+/// Larger batches are split, and other tasks run after encoding this much.
+const BYTES_PER_YIELD: usize = 128 << 10;
+
 /// Whether a client may be waiting for the acknowledgment of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AckUrgency {
@@ -46,6 +49,7 @@ struct OutgoingFrameStreamState {
     queue: mpsc::Receiver<PeerSendQueueItem>,
     /// An item that was dequeued but could not join the previous batch. It is sent next.
     item_deferred_to_next_frame: Option<PeerSendQueueItem>,
+    bytes_since_yield: usize,
     writer: LinkWriter,
     close_token: CancellationToken,
 }
@@ -58,7 +62,13 @@ pub(super) fn outgoing_frames(
     writer: LinkWriter,
     close_token: CancellationToken,
 ) -> impl Stream<Item = pb::Frame> + Send + 'static {
-    let state = OutgoingFrameStreamState { queue, item_deferred_to_next_frame: None, writer, close_token };
+    let state = OutgoingFrameStreamState {
+        queue,
+        item_deferred_to_next_frame: None,
+        bytes_since_yield: 0,
+        writer,
+        close_token,
+    };
     let rest = futures::stream::unfold(state, |mut state| async move {
         let frame = state.next_frame().await?;
         state.writer.sent_byte_counters.record_sent_frame(&frame, state.writer.is_cross_region);
@@ -69,6 +79,10 @@ pub(super) fn outgoing_frames(
 
 impl OutgoingFrameStreamState {
     async fn next_frame(&mut self) -> Option<pb::Frame> {
+        if self.bytes_since_yield >= BYTES_PER_YIELD {
+            self.bytes_since_yield = 0;
+            tokio::task::yield_now().await;
+        }
         let outgoing = match self.item_deferred_to_next_frame.take() {
             Some(next) => next,
             None => tokio::select! {
@@ -96,8 +110,20 @@ impl OutgoingFrameStreamState {
         let estimate_bytes = |entries: &[Arc<LogEntry>]| -> usize {
             entries.iter().map(|entry| entry.fragment.len() + 24).sum()
         };
-        let mut bytes = estimate_bytes(&entries);
-        while let Ok(outgoing) = self.queue.try_recv() {
+        let mut bytes = 0;
+        let first_excess = entries.chunks(1).position(|entry| {
+            let is_full = bytes >= BYTES_PER_YIELD;
+            bytes += estimate_bytes(entry);
+            is_full
+        });
+        self.item_deferred_to_next_frame = first_excess.map(|at| PeerSendQueueItem::Entries {
+            entries: entries.split_off(at),
+            peer_should_relay_to_its_region: relay,
+            urgency,
+        });
+        while first_excess.is_none()
+            && let Ok(outgoing) = self.queue.try_recv()
+        {
             match outgoing {
                 PeerSendQueueItem::Entries {
                     entries: more_entries,
@@ -105,7 +131,8 @@ impl OutgoingFrameStreamState {
                     urgency: other_urgency,
                 } if other_relay == relay
                     && other_urgency == urgency
-                    && bytes + estimate_bytes(&more_entries) <= self.writer.batch_bytes_max
+                    && bytes + estimate_bytes(&more_entries)
+                        <= self.writer.batch_bytes_max.min(BYTES_PER_YIELD)
                     && entries.len() + more_entries.len() <= self.writer.batch_entries_max =>
                 {
                     bytes += estimate_bytes(&more_entries);
@@ -119,6 +146,7 @@ impl OutgoingFrameStreamState {
                 }
             }
         }
+        self.bytes_since_yield += bytes;
         let compress_bytes_min = self.writer.compress_bytes_min;
         let bytes = self.writer.encoder.encode(&entries, relay, compress_bytes_min);
         let batch = match urgency {

@@ -69,8 +69,8 @@ impl ReplicationContext {
     ) -> impl Stream<Item = Result<pb::TransferChunk, Status>> + Send + 'static + use<> {
         let stall_timeout = Duration::from_millis(self.config.transfer_stall_ms);
         let chunks = futures::stream::try_unfold(
-            (outgoing, requests),
-            move |(mut outgoing, mut requests)| async move {
+            (outgoing, requests, self.env.spawn.clone()),
+            move |(mut outgoing, mut requests, spawn)| async move {
                 if let Some(requests) = requests.as_mut().filter(|_| outgoing.is_awaiting_sketch_symbols()) {
                     let request = tokio::time::timeout(stall_timeout, requests.message()).await;
                     let request = request.map_err(|_| {
@@ -78,13 +78,15 @@ impl ReplicationContext {
                             "the requested reconciliation symbols did not arrive in time",
                         )
                     })??;
-                    outgoing
-                        .handle_reconcile_request(&request.unwrap_or_default())
-                        .map_err(|it| Status::invalid_argument(it.to_string()))?;
+                    let request = request.unwrap_or_default();
+                    let mut outcome = Ok(());
+                    spawn.run_cpu_bound(&mut || outcome = outgoing.handle_reconcile_request(&request));
+                    outcome.map_err(|it| Status::invalid_argument(it.to_string()))?;
                 }
+                tokio::task::yield_now().await;
                 let chunk =
                     outgoing.next_chunk().await.map_err(|error| Status::unavailable(error.to_string()))?;
-                Ok(chunk.map(|chunk| (chunk, (outgoing, requests))))
+                Ok(chunk.map(|chunk| (chunk, (outgoing, requests, spawn))))
             },
         );
         let sent = self.sent_byte_counters.clone();

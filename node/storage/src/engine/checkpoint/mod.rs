@@ -115,18 +115,18 @@ impl EngineShared {
         let group_bytes = (self.dirty_bytes.load(Ordering::Relaxed) / PARTITION_GROUPS_PER_CHECKPOINT)
             .max(CHECKPOINT_BATCH_BYTES_MIN);
         let mut partitions = (0..).map(Partition).zip(&self.partition_states);
-        let mut written_cells = Vec::new();
+        let mut written_partitions = Vec::new();
         while let Some(group) =
             self.snapshot_next_partition_group(&running, &mut partitions, group_bytes).await
         {
-            let mut unwritten_bytes: usize = group.iter().map(|(_, _, snapshot)| snapshot.dirty_bytes).sum();
+            let mut unwritten_bytes: usize = group.iter().map(|(_, snapshot)| snapshot.dirty_bytes).sum();
             // Sync the log first. If records survived a crash without their log entries, this node could not
             // send those writes to peers as entries. The log and the database are separate files, so only a
             // sync orders their writes.
             if let Some(block) = self.log.newest_block_number() {
                 self.log.wait_until_synced(block).await?;
             }
-            for (partition, cell, snapshot) in group {
+            for (partition, snapshot) in group {
                 unwritten_bytes -= snapshot.dirty_bytes;
                 let write = move |shared: &Self| {
                     shared.write_partition_snapshot(partition, snapshot, |remaining_bytes| {
@@ -137,16 +137,20 @@ impl EngineShared {
                 let are_deltas_correct = self.run_store_operation(write).await?;
                 assert!(are_deltas_correct, "a record merged with its delta differs from the session");
                 self.report_checkpoint_progress(unwritten_bytes);
-                written_cells.push(cell);
+                written_partitions.push(partition);
                 self.pause_checkpoint(self.env.clock.monotonic().saturating_sub(started_at)).await;
             }
         }
-        if !written_cells.is_empty() {
+        if !written_partitions.is_empty() {
             // The log sync is not enough, because states merged from peers are not in the log.
-            self.run_store_operation(|shared| shared.store.sync()).await?;
-            written_cells
-                .iter()
-                .for_each(|cell| self.with_partition_lock(cell, PartitionState::on_checkpoint_synced));
+            self.run_store_operation(move |shared| {
+                shared.store.sync()?;
+                for cell in written_partitions.into_iter().filter_map(|it| shared.partition_cell(it)) {
+                    drop(shared.with_partition_lock(cell, PartitionState::on_checkpoint_synced));
+                }
+                Ok(())
+            })
+            .await?;
             self.checkpoint_progress_notify.notify_waiters();
         }
         self.truncate_log(0).await.map(drop)
@@ -175,7 +179,7 @@ impl EngineShared {
         running: &RunningCheckpoint<'_>,
         partitions: impl Iterator<Item = (Partition, &'c SharedPartitionState)>,
         group_bytes: usize,
-    ) -> Option<Vec<(Partition, &'c SharedPartitionState, CheckpointSnapshot)>> {
+    ) -> Option<Vec<(Partition, CheckpointSnapshot)>> {
         let mut budget = SNAPSHOT_RECORDS_PER_STEP;
         let mut group = Vec::new();
         let mut bytes = 0;
@@ -198,7 +202,7 @@ impl EngineShared {
             };
             let Some(snapshot) = snapshot else { continue };
             bytes += snapshot.dirty_bytes;
-            group.push((partition, cell, snapshot));
+            group.push((partition, snapshot));
             if bytes >= group_bytes {
                 break;
             }

@@ -5,6 +5,7 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -157,11 +158,11 @@ impl PartitionState {
     }
 
     /// Records that the checkpoint has been synced to disk. Changes that were merged from a peer's copy have
-    /// no log entry, so they become durable only now.
-    pub(in crate::engine) fn on_checkpoint_synced(&mut self) {
+    /// no log entry, so they become durable only now. Returns their keys, which can take long to free.
+    pub(in crate::engine) fn on_checkpoint_synced(&mut self) -> BTreeSet<Key> {
         // If the sync fails, the log can still be truncated, and has the only copy of these writes.
         self.oldest_block_being_checkpointed = None;
-        self.unlogged_keys_being_checkpointed.clear();
+        std::mem::take(&mut self.unlogged_keys_being_checkpointed)
     }
 
     /// Returns the oldest log block that crash recovery would need for this partition.

@@ -13,6 +13,10 @@ use crate::engine::error::EngineError;
 use crate::engine::partition::PartitionState;
 use crate::engine::shared::{EngineShared, SharedPartitionState, unknown_partition_error};
 
+const RECORDS_PER_YIELD: usize = 32;
+/// A chunk of larger records may have too few of them to yield.
+const LARGE_RECORD_BYTES: usize = 4 << 10;
+
 /// What a peer guarantees about the writes in a batch of full records that it sent.
 ///
 /// The guarantee consists of up to two version vectors: `whole` is a lower bound on the included writes, and
@@ -104,7 +108,10 @@ impl Engine {
         }
         let mut rejected_count = 0usize;
         let mut future_count = 0usize;
-        for (key, state) in states {
+        for (number, (key, state)) in (1_usize..).zip(states) {
+            if number.is_multiple_of(RECORDS_PER_YIELD) || state.len() >= LARGE_RECORD_BYTES {
+                tokio::task::yield_now().await;
+            }
             shared.wait_for_write_capacity().await?;
             if self.partition_for_key(&key) != partition {
                 rejected_count += 1;
