@@ -18,8 +18,8 @@ from tests.support.web import call_api
 
 SOURCE = Path(__file__).with_name("generator")
 SITE = {"read": 65, "update": 30, "login": 3, "anonymous": 2}
-# Enough to saturate a region, and too few for a request to time out.
-CAPACITY_WORKERS = 90
+# Which of them saturates a region depends on its batching.
+CAPACITY_WORKERS = (90, 400, 1_500)
 USERS = 2_000
 
 
@@ -84,7 +84,7 @@ class Load:
         seconds: int,
         rate: float = 0,
         *,
-        workers: int = CAPACITY_WORKERS,
+        workers: int = CAPACITY_WORKERS[0],
         mix: Mapping[str, int] = SITE,
         logouts: bool = False,
     ) -> Result:
@@ -95,6 +95,10 @@ class Load:
         result = Result(Counter(printed["Outcomes"]), printed["Goodput"])
         print(f"offered {rate:,.0f}, goodput {result.goodput:,.0f}: {printed['Goodput']} {result.failures()}")
         return result
+
+    def measure_capacity(self) -> float:
+        """The first second of each run opens connections."""
+        return max(statistics.mean(self.run(4, workers=it).goodput_by_second[1:]) for it in CAPACITY_WORKERS)
 
     def reconnect(self, workers: int) -> None:
         """A closed connection is replaced after its first failure."""
@@ -119,7 +123,9 @@ class Load:
 
         def is_revoked(session: str) -> bool:
             fields = {"namespace": NAMESPACE, "sessionId": session}
-            response = call_api(node.api_port, self.cluster.api_key, "sojourn.session.v1.SessionService/Get", fields, None)
+            response = call_api(
+                node.api_port, self.cluster.api_key, "sojourn.session.v1.SessionService/Get", fields, None
+            )
             return b"SESSION_REVOKED" in response.body
 
         return sum(not is_revoked(session) for session in self.logged_out)

@@ -31,5 +31,5 @@ def start_control(cluster: Cluster, *, is_pipelined: bool = False) -> Load:
     load = Load(cluster, control_port=master.port, is_pipelined=is_pipelined)
     load.log_in()
     # With Sojourn's quota, the generator could not overload it.
-    limit_cpu(cluster, [master, *replicas], REGION_CORES / 6)
+    limit_cpu(cluster, [master, *replicas], REGION_CORES / (6 if is_pipelined else 2))
     return load

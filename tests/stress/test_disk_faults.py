@@ -128,7 +128,9 @@ def test_page_cache_hides_no_failed_fsync(binaries, tmp_path, victim, is_killed)
         def log_in():
             changes = {"setAttributes": {"cart": {"text": "x" * 5_000}}}
             for _ in range(100):
-                created.append(cluster.call("eu", "Create", changes=changes, options={"durability": "DURABILITY_SYNCED"}))
+                created.append(
+                    cluster.call("eu", "Create", changes=changes, options={"durability": "DURABILITY_SYNCED"})
+                )
 
         log_in()
         run("sync", "--file-system", data)

@@ -17,7 +17,7 @@ def test_goodput_levels_off(binaries, tmp_path, pytestconfig):
     for name, label in SERIES.items():
         with Cluster(binaries, tmp_path / name, eu=3) as cluster:
             load = start_control(cluster) if name == "control" else start_region(cluster, name)
-            capacity = load.run(6).goodput
+            capacity = load.measure_capacity()
             curves[label] = [(it, load.run(8, it * capacity, workers=CONNECTIONS).goodput / capacity) for it in FACTORS]
             assert name == "control" or all(goodput >= 0.6 * min(factor, 1) for factor, goodput in curves[label])
     if directory := pytestconfig.option.screenshots:

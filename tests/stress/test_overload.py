@@ -44,7 +44,7 @@ def test_overload_only_slows_a_region_down(binaries, tmp_path, seconds, size, pr
     with Cluster(binaries, tmp_path, eu=size) as cluster:
         load = start_region(cluster, protocol, is_pipelined=is_pipelined)
         with staying_healthy(cluster.nodes):
-            capacity = load.run(6).goodput
+            capacity = load.measure_capacity()
             results = overload(load, seconds, capacity, is_unlimited=is_pipelined and protocol != "http")
         check(cluster, load, capacity, *results)
 
@@ -59,7 +59,7 @@ def test_node_joins_an_overloaded_region(binaries, tmp_path, seconds):
         load = Load(cluster)
         load.log_in(10_000)
         limit_cpu(cluster, cluster.nodes, REGION_CORES)
-        capacity = load.run(6).goodput
+        capacity = load.measure_capacity()
         with staying_healthy(cluster.nodes):
             newcomer.start(binaries)
             limit_cpu(cluster, [newcomer], REGION_CORES / 3)
@@ -73,7 +73,7 @@ def test_node_joins_an_overloaded_region(binaries, tmp_path, seconds):
 def test_control_with_redis(binaries, tmp_path, seconds, is_pipelined):
     with Cluster(binaries, tmp_path) as stack:
         load = start_control(stack, is_pipelined=is_pipelined)
-        during, _ = overload(load, seconds, load.run(6).goodput, is_unlimited=is_pipelined)
+        during, _ = overload(load, seconds, load.measure_capacity(), is_unlimited=is_pipelined)
         assert during.goodput > 0
 
 
