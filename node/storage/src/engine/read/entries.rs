@@ -15,6 +15,7 @@ use crate::engine::shared::EngineShared;
 
 /// The maximum number of log blocks that one `Engine::read_log` call reads.
 const BLOCKS_PER_LOG_READ_MAX: usize = 256;
+const BLOCKS_PER_YIELD: usize = 2;
 
 /// A range of log entries that one origin (node incarnation) wrote in one partition. It includes the sequence
 /// numbers where `after_seq < seq <= last_seq`.
@@ -73,10 +74,13 @@ impl Engine {
             entries_to_read_by_block_number: BTreeMap::new(),
         };
         ranges.iter().for_each(|range| reader.queue_next_entries(*range));
-        for _ in 0..BLOCKS_PER_LOG_READ_MAX {
+        for count in 1..=BLOCKS_PER_LOG_READ_MAX {
             let Some((number, runs)) = reader.entries_to_read_by_block_number.pop_first() else { break };
             let block = engine.load_log_block(number).await;
             reader.copy_entries_from_block(block.as_deref(), runs, bytes_max);
+            if count.is_multiple_of(BLOCKS_PER_YIELD) {
+                tokio::task::yield_now().await;
+            }
             if reader.page.has_reached_size_limit {
                 break;
             }
