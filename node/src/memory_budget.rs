@@ -134,7 +134,6 @@ impl MemoryBudget {
     /// that does not report resident memory.
     pub(crate) async fn enforce(self, engine: Arc<Engine>) {
         let mut controller = CacheLimitController::new(self.process_bytes);
-        engine.set_index_memory_bytes(self.index_bytes_max() as u64);
         let mut has_warned = false;
         loop {
             // The measurement can fail temporarily, for example while the process has no free file descriptor.
@@ -142,6 +141,8 @@ impl MemoryBudget {
                 tokio::time::sleep(CHECK_INTERVAL_FAR_FROM_BUDGET).await;
                 continue;
             };
+            let is_exhausted = resident_bytes + HEADROOM_BYTES_MIN / 3 > self.process_bytes;
+            engine.set_index_memory(self.index_bytes_max() as u64, is_exhausted);
             let limit = engine.cache_limit_bytes();
             let next_limit = controller.next_limit(limit, engine.cache_bytes(), resident_bytes);
             if limit.min(next_limit) < engine.config().cache_bytes_max() {

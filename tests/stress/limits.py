@@ -1,6 +1,7 @@
 """CPU quotas and small disks. Both need root."""
 
 import os
+import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -36,9 +37,16 @@ def cpu_quota(pid: int, cores: float) -> Iterator[None]:
 
 def mount_volume(cleanup: ExitStack, path: Path, mebibytes: int) -> None:
     path.mkdir()
-    run("mount", "-t", "tmpfs", "-o", f"size={mebibytes}m", "tmpfs", path)
+    run("mount", "-t", "tmpfs", "-o", f"size={mebibytes}m", "tmpfs", path, status=None)
+    if not path.is_mount():
+        pytest.skip("this user cannot mount a file system")
     cleanup.callback(run, "umount", "--lazy", path)
 
 
 def resize_volume(path: Path, mebibytes: int) -> None:
     run("mount", "-o", f"remount,size={mebibytes}m", path)
+
+
+def fill_volume(path: Path, usage: float) -> None:
+    """Shrinks a node's volume until the node reports about this usage, which includes 32 MiB of working space."""
+    run("mount", "-o", f"remount,size={round((shutil.disk_usage(path).used + (32 << 20)) / usage)}", path)

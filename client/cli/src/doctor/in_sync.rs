@@ -60,12 +60,21 @@ pub(super) fn find_excluded_nodes(network: &ClusterConnectivity<'_>) -> Vec<Find
     findings
 }
 
-/// Returns the nodes that are excluded for a failed disk, which also closes their links.
+/// Returns the nodes that have a failed disk, which also closes their links.
 pub(super) fn nodes_with_failed_disks(views: &[NodeStatusView]) -> Vec<&str> {
     let excluded = in_sync_sets(views).into_values().flat_map(|set| &set.excluded);
+    // Nobody is excluded if all disks of a region have failed.
+    let reports_failure = |view: &&NodeStatusView| {
+        view.status
+            .iter()
+            .flat_map(|status| &status.not_ready_reasons)
+            .any(|reason| reason.contains("disk error"))
+    };
     excluded
         .filter(|node| node.fault() == NodeFault::Disk)
-        .filter_map(|node| Some(&*find_node(views, node.replica_id)?.node.name))
+        .filter_map(|node| find_node(views, node.replica_id))
+        .chain(views.iter().filter(reports_failure))
+        .map(|view| &*view.node.name)
         .collect()
 }
 

@@ -80,7 +80,14 @@ fn find_unresponsive_nodes(network: &ClusterConnectivity<'_>) -> Vec<Finding> {
 fn find_network_partitions(network: &ClusterConnectivity<'_>) -> Vec<Finding> {
     const CONNECTIVITY_REMEDY_TEXT: &str = "Restore connectivity between the nodes' ports, in both directions. Replicas then catch up \
                           automatically.";
-    let sides = network.connected_region_groups();
+    let failed = nodes_with_failed_disks(network.node_views);
+    let mut sides = network.connected_region_groups();
+    sides.retain(|side| {
+        network
+            .node_views
+            .iter()
+            .any(|view| side.contains(&*view.node.region) && !failed.contains(&&*view.node.name))
+    });
     let mut findings = Vec::new();
     if sides.len() > 1 {
         let described: Vec<String> =
@@ -95,7 +102,6 @@ fn find_network_partitions(network: &ClusterConnectivity<'_>) -> Vec<Finding> {
                 .with_remedy(CONNECTIVITY_REMEDY_TEXT),
         );
     }
-    let failed = nodes_with_failed_disks(network.node_views);
     for ((first, second), links) in network.links_by_region_pair() {
         // Regions on different sides are already covered by the finding above.
         let Some(side) = sides.iter().find(|side| side.contains(first) && side.contains(second)) else {

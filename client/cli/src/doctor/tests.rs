@@ -66,6 +66,15 @@ fn network_partition_produces_one_finding() {
 }
 
 #[test]
+fn failed_disks_are_not_reported_as_network_partition() {
+    let mut views = cluster_views(&[], &[("ap", "us"), ("ap", "eu")]);
+    for view in &mut views[..3] {
+        view.status.as_mut().unwrap().not_ready_reasons = vec!["disk error while writing".into()];
+    }
+    assert_eq!(headlines(&views), ["ap-1, ap-2, ap-3: not ready: disk error while writing"]);
+}
+
+#[test]
 fn stopped_nodes_are_not_reported_as_network_partition() {
     assert_eq!(causes(&cluster_views(&["eu"], &[])), [ProblemKind::RegionUnreachable]);
     assert_eq!(

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,11 +14,15 @@ use tokio_util::sync::CancellationToken;
 /// How long a new connection waits at the connection limit before it evicts the longest-idle connection.
 /// During a legitimate burst, other connections may finish in that time.
 const IDLE_CONNECTION_EVICTION_DELAY: Duration = Duration::from_millis(2);
+/// The number of those delays in which a flood replaces all connections. With more, clients would wait for seconds behind
+/// it in the listen backlog.
+const DELAYS_PER_TURNOVER: usize = 32;
 
 /// A limit on the number of open connections. At the limit, a new connection closes the one that has been
 /// idle the longest.
 pub struct LruConnectionSlots {
     capacity: usize,
+    contended_acquisitions: AtomicUsize,
     /// The token that closes each open connection, keyed by the sequence number of the connection's last
     /// activity. The first entry has been idle the longest.
     eviction_tokens_in_lru_order: Mutex<BTreeMap<u64, CancellationToken>>,
@@ -42,6 +46,7 @@ impl LruConnectionSlots {
     pub fn new(capacity: usize) -> Arc<Self> {
         Arc::new(Self {
             capacity,
+            contended_acquisitions: AtomicUsize::new(0),
             eviction_tokens_in_lru_order: Mutex::default(),
             next_activity_sequence_number: AtomicU64::new(0),
         })
@@ -50,7 +55,10 @@ impl LruConnectionSlots {
     /// Acquires a slot for a new connection. If all slots are still taken after a short wait, evicts the
     /// connection that has been idle the longest.
     pub async fn acquire(self: &Arc<Self>) -> ConnectionSlot {
-        if self.eviction_tokens_in_lru_order.lock().len() >= self.capacity {
+        let evictions_per_delay = self.capacity.div_ceil(DELAYS_PER_TURNOVER);
+        if self.eviction_tokens_in_lru_order.lock().len() >= self.capacity
+            && self.contended_acquisitions.fetch_add(1, Ordering::Relaxed).is_multiple_of(evictions_per_delay)
+        {
             tokio::time::sleep(IDLE_CONNECTION_EVICTION_DELAY).await;
         }
         let mut holders = self.eviction_tokens_in_lru_order.lock();
@@ -89,6 +97,17 @@ impl Drop for ConnectionSlot {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn full_listen_backlog_drains_within_a_second() {
+        let slots = LruConnectionSlots::new(512);
+        let started_at = tokio::time::Instant::now();
+        let mut idle = Vec::new();
+        for _ in 0..4_096 {
+            idle.push(slots.acquire().await);
+        }
+        assert!(started_at.elapsed() < Duration::from_secs(1));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn evicts_longest_idle_holder_only_when_full() {

@@ -35,7 +35,7 @@ impl Metrics {
         };
         page.add_labeled_gauge(
             "sojourn_write_restriction",
-            "The level from 1 to 4 at which this node rejects writes for its scarcest resource, otherwise 0",
+            "The level from 1 to 5 at which this node rejects writes for its scarcest resource, otherwise 0",
             [Resource::DiskSpace, Resource::Memory, Resource::DiskWrites]
                 .map(|it| (label(it), level(it).into()))
                 .into(),

@@ -15,6 +15,7 @@ use sojourn_base::telemetry::{HistogramSnapshot, LATENCY_BUCKET_BOUNDS_US, Write
 use sojourn_membership::Membership;
 use sojourn_replication::{PeerState, PeerWaitReason};
 use sojourn_storage::engine::EngineStats;
+use sojourn_storage::internal::LOG_FREE_BYTES_MIN;
 use sojourn_storage::store::Store;
 
 use self::page::{HistogramData, MetricLabels, MetricsPage};
@@ -210,7 +211,9 @@ impl Metrics {
         page.add_gauge(
             "sojourn_disk_writable",
             "1 if the disk accepts writes, otherwise 0",
-            bool_to_f64(self.is_disk_writable()),
+            bool_to_f64(
+                self.is_disk_writable() && disk.free_bytes.is_none_or(|bytes| bytes >= LOG_FREE_BYTES_MIN),
+            ),
         );
         page.add_counter(
             "sojourn_corrupt_records",

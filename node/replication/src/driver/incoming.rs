@@ -25,6 +25,7 @@ use tracing::Span;
 use super::ReplicationContext;
 use super::link::LinkCloseReason;
 use super::outgoing::AckUrgency;
+use super::shedding::{PAUSE_AFTER_SHED_PART, may_end_sessions};
 use super::unapplied::{UnappliedEntries, fragment_bytes};
 use super::wire::{self, InboundFrame};
 use crate::batch::{BatchCodecParams, BatchLimits, DecodedBatch, LogBatchDecoder};
@@ -217,11 +218,7 @@ impl ReplicationContext {
         reader: &mut FrameReader<'_>,
         decoder: &mut LogBatchDecoder,
     ) -> Result<Infallible, LinkCloseReason> {
-        let is_remote = {
-            let membership = self.membership.borrow();
-            let region_of = |origin: Origin| membership.nodes.get(&origin.replica).map(|node| &node.region);
-            region_of(peer).is_some_and(|region| Some(region) != region_of(self.local_origin))
-        };
+        let is_remote = self.is_remote(peer.replica);
         let part_bytes = if is_remote { REMOTE_PART_BYTES } else { NEIGHBOR_PART_BYTES };
         let link_id = reader.link_id;
         let mut unapplied = UnappliedEntries::default();
@@ -241,7 +238,7 @@ impl ReplicationContext {
                         let is_backlog = !unapplied.is_empty()
                             || is_remote
                                 && (fragment_bytes(&batch.entries) > part_bytes
-                                    || self.remote_entry_delay(&mut pacing).is_some());
+                                    || self.remote_entry_delay(peer.replica, &mut pacing).is_some());
                         if is_backlog {
                             reader
                                 .read_during(self.apply_urgent_entries(peer.replica, link_id, &batch))
@@ -252,7 +249,7 @@ impl ReplicationContext {
                     OrderedFrame::ReceiptRequest(request) => self.send_receipt_if_applied(peer, &request),
                     OrderedFrame::AckRequest => self.state.lock().release_held_messages(peer.replica),
                 }
-            } else if is_remote && let Some(delay) = self.remote_entry_delay(&mut pacing) {
+            } else if is_remote && let Some(delay) = self.remote_entry_delay(peer.replica, &mut pacing) {
                 reader.read_during(tokio::time::sleep(delay.min(RELAY_DELAY_MAX))).await;
             } else if let Some(part) = unapplied.pop_part(part_bytes) {
                 bytes_since_yield += fragment_bytes(&part.entries);
@@ -260,8 +257,11 @@ impl ReplicationContext {
                 if bytes_since_yield >= part_bytes {
                     bytes_since_yield = 0;
                     if is_remote {
-                        let next_part_at =
-                            self.state.lock().cpu_pressure.reserve_next_part(self.env.clock.monotonic());
+                        let now = self.env.clock.monotonic();
+                        let next_part_at = match self.sheds_writes_of(peer.replica) {
+                            true => now + PAUSE_AFTER_SHED_PART,
+                            false => self.state.lock().cpu_pressure.reserve_next_part(now),
+                        };
                         pacing = RemotePacing { next_part_at, blocked_since: None };
                     }
                     reader.read_during(tokio::task::yield_now()).await;
@@ -271,10 +271,10 @@ impl ReplicationContext {
     }
 
     /// Returns how long to wait before checking again whether another region's entries may be applied.
-    fn remote_entry_delay(&self, pacing: &mut RemotePacing) -> Option<Duration> {
+    fn remote_entry_delay(&self, peer: ReplicaId, pacing: &mut RemotePacing) -> Option<Duration> {
         let now = self.env.clock.monotonic();
         let must_wait = now < pacing.next_part_at
-            || !self.local_replica.has_spare_log_buffer()
+            || !self.local_replica.has_spare_log_buffer() && !self.sheds_writes_of(peer)
             || self.state.lock().core.has_busy_neighbor(now)
                 && now < *pacing.blocked_since.get_or_insert(now) + RELAY_DELAY_MAX;
         must_wait.then(|| pacing.next_part_at.saturating_sub(now).max(RELAY_CHECK_INTERVAL))
@@ -325,11 +325,14 @@ impl ReplicationContext {
         self: &Arc<Self>,
         peer: ReplicaId,
         link_id: u64,
-        decoded: DecodedBatch,
+        mut decoded: DecodedBatch,
         ack: Option<AckUrgency>,
     ) -> Result<(), LinkCloseReason> {
         let partition_count = self.membership.borrow().layout.partition_count;
         let incoming = IncomingBatch::new(&decoded, partition_count);
+        if self.sheds_writes_of(peer) {
+            decoded.entries.retain(|entry| may_end_sessions(entry, partition_count));
+        }
         let traced = decoded.entries.iter().filter_map(|entry| entry.trace.as_ref());
         let spans: Vec<Span> = traced.map(traces::replicated_write_span).collect();
         let entry_count = decoded.entries.len();

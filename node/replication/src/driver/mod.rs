@@ -28,6 +28,7 @@ mod resource_usage;
 mod send_queue;
 mod sent_bytes;
 mod service;
+mod shedding;
 mod sync_report;
 mod unapplied;
 mod wire;
@@ -86,6 +87,7 @@ pub struct Replication {
 
 /// The state that all replication tasks share.
 pub(crate) struct ReplicationContext {
+    is_full: AtomicBool,
     pub(crate) local_origin: Origin,
     pub(crate) local_replica: Arc<dyn Replica>,
     pub(crate) membership: MembershipWatch,
@@ -192,6 +194,7 @@ impl Replication {
         let (flush_request_sender, barriers) = mpsc::unbounded_channel();
         let (broadcast_queues, broadcast_queue) = super::broadcast::BroadcastQueues::new();
         let context = Arc::new(ReplicationContext {
+            is_full: AtomicBool::new(false),
             commands: CommandForwarding::new(local_origin.incarnation, config.forward_bytes_max),
             local_origin,
             local_replica,

@@ -20,6 +20,7 @@ impl ReplicationContext {
         from: ReplicaId,
         partition: Partition,
     ) -> Result<Vec<(Partition, Dot)>, FetchError> {
+        self.check_room_for_transfer(from).await?;
         let node = self.find_member(from).ok_or(FetchError::Unknown(from))?;
         let mut client = self.replication_client(&node);
         let stall_ms = self.config.transfer_stall_ms;
@@ -50,6 +51,7 @@ impl ReplicationContext {
             let chunk =
                 tokio::time::timeout(stall_timeout, chunks.message()).await.map_err(timeout_error)??;
             let chunk = chunk.ok_or(FetchError::Incomplete)?;
+            self.check_room_for_transfer(from).await?;
             incoming.build_requested_sketch_symbols(&chunk).into_iter().for_each(send);
             if let Some(dots_to_confirm) = incoming.merge_chunk(chunk).await? {
                 sojourn_base::debug!(peer = %from, partition = partition.0, "received a partition");

@@ -7,6 +7,7 @@ use parking_lot::RwLock;
 use sojourn_base::env::Clock;
 use sojourn_base::rate_limiter::RateLimiter;
 use sojourn_base::status::{Failure, Reason};
+use sojourn_membership::NodeState;
 use sojourn_model::command::Changes;
 use sojourn_proto::replication::v1::ResourceUsage;
 use sojourn_replication::Replication;
@@ -17,6 +18,8 @@ use crate::coordinator::RequestCoordinator;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const ANONYMOUS_SESSIONS_PER_SECOND: u32 = 10;
 const LOGINS_PER_SECOND: u32 = 50;
+/// A larger write that removes the user counts as an update.
+const LOGOUT_BYTES_MAX: usize = 16 << 10;
 
 /// A write that needs space, ordered by importance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +27,8 @@ pub(crate) enum Growth {
     AnonymousSession,
     Login,
     Update,
+    /// Some Redis libraries need one to read a session: a lock, or the time of its last use.
+    SmallUpdate,
 }
 
 impl Growth {
@@ -31,13 +36,23 @@ impl Growth {
         Self::of_update(changes).filter(|growth| *growth == Self::Login).unwrap_or(Self::AnonymousSession)
     }
 
-    /// Returns `None` for a touch, and for a write that removes the user.
+    /// Returns `None` for a touch, and for a write that removes the user or only removes data.
     pub(crate) fn of_update(changes: &Changes) -> Option<Self> {
-        match &changes.set_auth {
-            Some(auth) => (!auth.principal.is_empty()).then_some(Self::Login),
-            None => (!changes.is_empty()).then_some(Self::Update),
-        }
+        let exempt_bytes = match &changes.set_auth {
+            Some(auth) if !auth.principal.is_empty() => return Some(Self::Login),
+            Some(_) => LOGOUT_BYTES_MAX,
+            None => 0,
+        };
+        (added_bytes(changes) > exempt_bytes).then_some(Self::Update)
     }
+}
+
+/// Each item counts as at least one byte.
+pub(crate) fn added_bytes(changes: &Changes) -> usize {
+    let attributes = changes.set_attributes.iter().map(|(name, value)| name.len() + value.bytes.len());
+    let counters = changes.add_counters.iter().map(|(name, _)| name.len());
+    let members = changes.change_sets.iter().flat_map(|set| &set.add).map(|member| member.len());
+    attributes.chain(counters).chain(members).map(|bytes| bytes.max(1)).sum()
 }
 
 /// Applies the current shortage to writes.
@@ -68,6 +83,7 @@ impl GrowthGuard {
             }
             (Restriction::FewLogins, Growth::Login) => is_within(LOGINS_PER_SECOND),
             (Restriction::NoWrites, _) | (_, Growth::AnonymousSession) => false,
+            (Restriction::OnlySmallUpdates, _) => growth == Growth::SmallUpdate,
             _ => true,
         };
         if is_allowed {
@@ -91,15 +107,26 @@ pub(crate) async fn watch_resources(coordinator: Arc<RequestCoordinator>, replic
     loop {
         let usage =
             ResourceUsage { disk_percent: engine.disk_percent(), memory_percent: engine.memory_percent() };
-        let space = Shortage::of_space(&replication.exchange_resource_usage(usage), region);
+        let node_count = coordinator
+            .router
+            .membership()
+            .nodes
+            .values()
+            .filter(|it| it.state != NodeState::Removed)
+            .count();
+        let space = Shortage::of_space(&replication.exchange_resource_usage(usage), region, node_count);
+        let mut is_full = space.as_ref().is_some_and(|it| it.restriction >= Restriction::OnlySmallUpdates);
         // A node of any region may be the one that expires a partition's sessions.
         engine.hurry_sweeps(space.is_some());
         let mut stall = Shortage::of_stall(engine.log_write_age(), disk_timeout, region);
         if let Some(stall) = stall.as_mut().filter(|_| !engine.has_spare_log_buffer()) {
             // Writes would only wait, and block the reads behind them in a Redis pipeline.
             stall.restriction = Restriction::NoWrites;
+            is_full = true;
         }
-        let worst = space.into_iter().chain(stall).max_by_key(|shortage| shortage.restriction);
+        replication.shed_remote_writes(is_full);
+        // A full disk also stalls, so it must win a tie.
+        let worst = stall.into_iter().chain(space).max_by_key(|shortage| shortage.restriction);
         if coordinator.growth.shortage() != worst {
             match &worst {
                 Some(shortage) => sojourn_base::warn!(%shortage, "rejecting some writes"),

@@ -16,6 +16,6 @@ mod shortage;
 pub use backlogs::BACKLOG_TIMEOUT_DIVISOR;
 pub use gate::{AdmissionGate, Turn};
 pub use growth::GrowthGuard;
-pub(crate) use growth::{Growth, watch_resources};
+pub(crate) use growth::{Growth, added_bytes, watch_resources};
 pub use queues::Lane;
 pub use shortage::{Resource, Restriction, Shortage};

@@ -17,13 +17,16 @@ pub enum Restriction {
     NoAnonymousSessions,
     /// Logins are rate-limited.
     FewLogins,
-    /// Logins and updates are rejected too.
+    /// Logins, most updates and the writes of other regions are rejected too.
+    OnlySmallUpdates,
+    /// So is everything else that needs space.
     NoWrites,
 }
 
 /// Each restriction, with the usage and the share of the disk timeout from which it applies, in percent.
-const THRESHOLDS: [(Restriction, u32, u32); 4] = [
-    (Restriction::NoWrites, 97, 100),
+const THRESHOLDS: [(Restriction, u32, u32); 5] = [
+    (Restriction::NoWrites, 99, 500),
+    (Restriction::OnlySmallUpdates, 97, 100),
     (Restriction::FewLogins, 90, 60),
     (Restriction::NoAnonymousSessions, 85, 40),
     (Restriction::FewAnonymousSessions, 80, 20),
@@ -61,6 +64,8 @@ pub struct Shortage {
     pub resource: Resource,
     /// Where it is short.
     pub region: String,
+    /// Whether a node is unreachable, which may have used the sessions that look idle.
+    pub is_cleanup_blocked: bool,
 }
 
 impl Shortage {
@@ -68,7 +73,9 @@ impl Shortage {
     pub(super) fn of_space(
         usages: &BTreeMap<String, Vec<ResourceUsage>>,
         local_region: &str,
+        node_count: usize,
     ) -> Option<Self> {
+        let is_cleanup_blocked = usages.values().flatten().count() < node_count;
         let check = |region: &str, resource, mut percents: Vec<u32>| {
             // With the median, one full node of three harms nobody.
             percents.sort_unstable();
@@ -77,7 +84,7 @@ impl Shortage {
             // Another region must not keep users from logging in.
             let restriction =
                 if region == local_region { restriction } else { Restriction::FewAnonymousSessions };
-            Some(Self { restriction, resource, region: region.to_owned() })
+            Some(Self { restriction, resource, region: region.to_owned(), is_cleanup_blocked })
         };
         let shortages = usages.iter().flat_map(|(region, nodes)| {
             [
@@ -91,7 +98,12 @@ impl Shortage {
     /// Limits the acknowledged writes that a crash during a stall would lose.
     pub(super) fn of_stall(stall: Duration, timeout: Duration, region: &str) -> Option<Self> {
         let (restriction, ..) = THRESHOLDS.into_iter().find(|(.., from)| stall >= timeout / 100 * *from)?;
-        Some(Self { restriction, resource: Resource::DiskWrites, region: region.to_owned() })
+        Some(Self {
+            restriction,
+            resource: Resource::DiskWrites,
+            region: region.to_owned(),
+            is_cleanup_blocked: false,
+        })
     }
 }
 
@@ -105,12 +117,21 @@ impl fmt::Display for Shortage {
             Resource::DiskWrites => ("has a stalled disk", "repair the storage without restarting the nodes"),
         };
         let rejected = match self.restriction {
-            Restriction::FewAnonymousSessions => "new anonymous sessions are rate-limited",
-            Restriction::NoAnonymousSessions => "new anonymous sessions are rejected",
-            Restriction::FewLogins => "new anonymous sessions are rejected and logins are rate-limited",
+            Restriction::FewAnonymousSessions => "new sessions without a known user are rate-limited",
+            Restriction::NoAnonymousSessions => "new sessions without a known user are rejected",
+            Restriction::FewLogins => {
+                "new sessions without a known user are rejected and logins are rate-limited"
+            }
+            Restriction::OnlySmallUpdates => "new sessions, logins and most updates are rejected",
             Restriction::NoWrites => "all writes except touches and logouts are rejected",
         };
-        write!(formatter, "region {} {problem}, so {rejected}; {remedy}", self.region)
+        write!(formatter, "region {} {problem}, so {rejected}; {remedy}", self.region)?;
+        if self.is_cleanup_blocked {
+            formatter.write_str(
+                "; idle sessions use space until every unreachable node has returned or is removed",
+            )?;
+        }
+        Ok(())
     }
 }
 
@@ -123,12 +144,12 @@ mod tests {
         let restriction = |region: &str, percents: &[u32]| {
             let nodes =
                 percents.iter().map(|&disk_percent| ResourceUsage { disk_percent, memory_percent: 0 });
-            Shortage::of_space(&BTreeMap::from([(region.to_owned(), nodes.collect())]), "eu")
+            Shortage::of_space(&BTreeMap::from([(region.to_owned(), nodes.collect())]), "eu", percents.len())
                 .map(|it| it.restriction)
         };
         assert_eq!(restriction("eu", &[100, 10, 79]), None);
         assert_eq!(restriction("eu", &[100, 10, 90]), Some(Restriction::FewLogins));
-        assert_eq!(restriction("eu", &[97]), Some(Restriction::NoWrites));
+        assert_eq!(restriction("eu", &[99]), Some(Restriction::NoWrites));
         assert_eq!(restriction("us", &[100; 3]), Some(Restriction::FewAnonymousSessions));
     }
 }

@@ -53,13 +53,11 @@ impl SessionRequestService {
         let target_session = self
             .try_locate_session_without_waiting(namespace, &request.session_id)
             .ok_or(AttemptError::MustWait(RequestWaitReason::NeedsAsyncHandling))?;
-        if self.retry_detector.write_to_claim(target_session, operation, request.source).is_some() {
+        if self.retry_detector.write_to_claim(target_session, operation, request.source).is_some()
+            || self.check_update_growth(target_session, operation).is_err()
+        {
             return Err(AttemptError::MustWait(RequestWaitReason::NeedsAsyncHandling));
         }
-        self.coordinator
-            .growth
-            .check(|| growth_of(request))
-            .map_err(|failure| self.record_rejection(method, failure))?;
         let context = RequestContext { namespace, target_session, operation };
         let outcome = match self
             .coordinator
@@ -114,7 +112,9 @@ impl SessionRequestService {
         if method == RequestMethod::Create {
             self.check_quota(permit).map_err(|failure| self.record_rejection(method, failure))?;
         }
-        self.admit(&request, timeout).await.map_err(|failure| self.record_rejection(method, failure))?;
+        self.admit_creation(&request, timeout)
+            .await
+            .map_err(|failure| self.record_rejection(method, failure))?;
         let entry = Self::begin_audit_log_entry(permit, &request)?;
 
         let started_at = self.coordinator.env.clock.monotonic();
@@ -138,13 +138,38 @@ impl SessionRequestService {
     }
 
     /// A creation waits at the gate only now, because its lane depends on its content.
-    async fn admit(&self, request: &SessionRequest, timeout: Option<Duration>) -> Result<(), Failure> {
-        let growth = growth_of(request);
-        if request.method() == RequestMethod::Create && request.source == RequestSource::Client {
-            let lane = if growth == Some(Growth::Login) { Lane::Login } else { Lane::Anonymous };
-            self.coordinator.gate.enter(lane, timeout).await?;
-        }
-        self.coordinator.growth.check(|| growth)
+    async fn admit_creation(
+        &self,
+        request: &SessionRequest,
+        timeout: Option<Duration>,
+    ) -> Result<(), Failure> {
+        let (Ok(SessionOperation::Create(create)), RequestSource::Client) =
+            (&request.operation, request.source)
+        else {
+            return Ok(());
+        };
+        let growth = Growth::of_creation(&create.changes.changes);
+        let lane = if growth == Growth::Login { Lane::Login } else { Lane::Anonymous };
+        self.coordinator.gate.enter(lane, timeout).await?;
+        self.coordinator.growth.check(|| Some(growth))
+    }
+
+    /// Call this after claiming the write, because rejecting a retry would deny that its first attempt was applied.
+    pub(super) fn check_update_growth(
+        &self,
+        target: RequestedSession,
+        operation: &SessionOperation,
+    ) -> Result<(), Failure> {
+        self.coordinator.growth.check(|| {
+            let (changes, options) = match operation {
+                SessionOperation::Update(update) => (&update.requested_update().changes, &update.options),
+                SessionOperation::Rotate(rotate) => (&rotate.changes.changes, &rotate.options),
+                _ => return None,
+            };
+            let key = &options.idempotency_key;
+            Growth::of_update(changes)
+                .filter(|_| key.is_empty() || !self.coordinator.has_applied_write(target, key))
+        })
     }
 
     fn check_quota(&self, permit: &RequestPermit<'_>) -> Result<(), Failure> {
@@ -199,16 +224,6 @@ impl SessionRequestService {
         };
         let target = self.locate_session(namespace, &request.session_id);
         !key.is_empty() && target.is_ok_and(|target| self.coordinator.has_applied_write(target, key))
-    }
-}
-
-/// A forwarded request has passed the check at its client's node.
-fn growth_of(request: &SessionRequest) -> Option<Growth> {
-    match request.operation.as_ref().ok().filter(|_| request.source == RequestSource::Client)? {
-        SessionOperation::Create(create) => Some(Growth::of_creation(&create.changes.changes)),
-        SessionOperation::Update(update) => Growth::of_update(&update.requested_update().changes),
-        SessionOperation::Rotate(rotate) => Growth::of_update(&rotate.changes.changes),
-        _ => None,
     }
 }
 

@@ -38,7 +38,7 @@ pub struct EngineConfig {
     pub checkpoint_interval_ms: u64,
     /// The maximum time for which a `BUFFERED` write stays unsynced, in milliseconds. The default is 100.
     pub sync_interval_ms: u64,
-    /// How long a write to the log on disk may take before the node accepts only touches and logouts, in
+    /// How long a write to the log on disk may take before the node rejects logins and large updates, in
     /// milliseconds. The default is 30,000.
     pub disk_timeout_ms: u64,
     /// The size at which a log block (a batch of log entries that are written together) is full, in bytes.

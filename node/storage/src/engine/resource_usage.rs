@@ -1,7 +1,7 @@
 //! Measures how close the disk and the memory are to being exhausted.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::Engine;
@@ -11,6 +11,8 @@ use crate::store::space::percent;
 const MEASUREMENT_INTERVAL: Duration = Duration::from_millis(500);
 /// The memory that a record needs after its eviction from the cache.
 const INDEX_BYTES_PER_RECORD: u64 = 48;
+/// That is an estimate, so it stays below the usage at which logins are rejected until the memory is really exhausted.
+const ESTIMATED_PERCENT_MAX: u32 = 96;
 /// The disk usage, including the changed records, from which those are written early.
 const EARLY_CHECKPOINT_PERCENT: u32 = 70;
 /// They may then take the disk's size divided by this value.
@@ -22,6 +24,7 @@ pub(super) struct ResourceUsage {
     record_count: AtomicU64,
     /// 0 means no limit.
     index_bytes_max: AtomicU64,
+    is_memory_exhausted: AtomicBool,
 }
 
 impl Engine {
@@ -40,14 +43,21 @@ impl Engine {
         match usage.index_bytes_max.load(Ordering::Relaxed) {
             0 => 0,
             bytes_max => {
-                percent(usage.record_count.load(Ordering::Relaxed) * INDEX_BYTES_PER_RECORD, bytes_max)
+                let estimate =
+                    percent(usage.record_count.load(Ordering::Relaxed) * INDEX_BYTES_PER_RECORD, bytes_max);
+                if usage.is_memory_exhausted.load(Ordering::Relaxed) {
+                    estimate
+                } else {
+                    estimate.min(ESTIMATED_PERCENT_MAX)
+                }
             }
         }
     }
 
-    /// Unstable. Sets the memory that [`Self::memory_percent`] refers to.
+    /// Unstable. Sets the memory that [`Self::memory_percent`] refers to, and whether the process has reached its budget.
     #[doc(hidden)]
-    pub fn set_index_memory_bytes(&self, bytes: u64) {
+    pub fn set_index_memory(&self, bytes: u64, is_exhausted: bool) {
+        self.shared.resource_usage.is_memory_exhausted.store(is_exhausted, Ordering::Relaxed);
         self.shared.resource_usage.index_bytes_max.store(bytes, Ordering::Relaxed);
     }
 }

@@ -11,7 +11,7 @@ pub(crate) mod incremental;
 pub mod keys;
 mod log_files;
 mod sim_store;
-mod sled_store;
+pub(crate) mod sled_store;
 pub(crate) mod space;
 
 #[cfg(test)]

@@ -9,11 +9,12 @@ use sojourn_model::internal::late_delete::NO_LOGOUT_RULE_CODE;
 
 use super::RedisKeyService;
 use super::write::metrics_label_for_write;
-use crate::admission::{AdmissionGate, Growth};
+use crate::admission::{AdmissionGate, Growth, added_bytes};
 use crate::coordinator::PartitionLocation;
 
 /// A smaller key without a logout rule counts as a lock or a counter, which the pages of existing sessions need.
 const SESSION_BYTES_MIN: usize = 128;
+const SMALL_UPDATE_BYTES_MAX: usize = 256;
 
 impl RedisKeyService {
     /// Unstable.
@@ -35,27 +36,38 @@ impl RedisKeyService {
             )
     }
 
-    /// Admits or rejects the writes of one commit together. A commit that deletes a key may be a logout.
+    /// Admits or rejects the writes of one commit together.
     pub(super) fn check_growth<'w>(
         &self,
         writes: impl Iterator<Item = &'w RedisKeyWrite> + Clone,
     ) -> Result<(), Failure> {
         self.coordinator.growth.check(|| {
-            let deletes = writes.clone().any(|write| metrics_label_for_write(write) == RequestMethod::Revoke);
-            writes
-                .filter(|_| !deletes)
-                .filter_map(growth_of)
-                .min_by_key(|growth| (*growth != Growth::Login, *growth))
+            let is_delete = |write: &RedisKeyWrite| metrics_label_for_write(write) == RequestMethod::Revoke;
+            let others = writes.clone().filter(|write| !is_delete(write)).filter_map(growth_of);
+            let growth = others.min_by_key(|growth| (*growth != Growth::Login, *growth))?;
+            if !writes.into_iter().any(is_delete) {
+                return Some(growth);
+            }
+            // This is a logout, unless it moves the content, which then needs space twice.
+            (growth != Growth::SmallUpdate).then_some(Growth::Update)
         })
     }
 }
 
 fn growth_of(write: &RedisKeyWrite) -> Option<Growth> {
-    let RedisKeyAction::CreateOrReplace(birth) = &write.action else {
-        return Growth::of_update(&write.changes);
+    let bytes = added_bytes(&write.changes);
+    let growth = match &write.action {
+        RedisKeyAction::CreateOrReplace(birth) => {
+            let is_session =
+                birth.redis_after_delete_rule_code > NO_LOGOUT_RULE_CODE || bytes >= SESSION_BYTES_MIN;
+            let is_new = birth.creation_cause == RedisKeyCreationCause::WriteToAbsentKey;
+            if is_new && is_session { Growth::of_creation(&write.changes) } else { Growth::Update }
+        }
+        _ => Growth::of_update(&write.changes)?,
     };
-    let bytes: usize = write.changes.set_attributes.iter().map(|(_, value)| value.bytes.len()).sum();
-    let is_session = birth.redis_after_delete_rule_code > NO_LOGOUT_RULE_CODE || bytes >= SESSION_BYTES_MIN;
-    let is_new = birth.creation_cause == RedisKeyCreationCause::WriteToAbsentKey;
-    Some(if is_new && is_session { Growth::of_creation(&write.changes) } else { Growth::Update })
+    Some(if growth == Growth::Update && bytes <= SMALL_UPDATE_BYTES_MAX {
+        Growth::SmallUpdate
+    } else {
+        growth
+    })
 }

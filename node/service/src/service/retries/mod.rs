@@ -48,11 +48,16 @@ impl SessionRequestService {
     ) -> Result<SessionResponse, Failure> {
         let run = |operation| self.run_operation_locally(route, target, operation, deadline);
         let Some(write) = self.retry_detector.write_to_claim(target, operation, route.source) else {
+            self.check_update_growth(target, operation)?;
             return run(operation).await;
         };
         match (Box::pin(self.retry_detector.claim(&write, deadline)).await?, operation) {
             (ClaimOutcome::Granted(claim), operation) => {
-                Box::pin(claim.hold_until_applied(Box::pin(run(operation)), deadline)).await
+                let apply = async {
+                    self.check_update_growth(target, operation)?;
+                    run(operation).await
+                };
+                Box::pin(claim.hold_until_applied(Box::pin(apply), deadline)).await
             }
             // An empty update still checks the session ID, and waits for the requested consistency level.
             (ClaimOutcome::AlreadyApplied, SessionOperation::Update(update)) => {

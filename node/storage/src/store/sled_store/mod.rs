@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `segments` | Packs all trees except the replication log into large sled values. Start here. |
 //! | `maintenance` | Decides when to clean old segments. |
+//! | `full_disk` | Makes writes wait for free space. |
 //! | `purge` | Erases outdated values from the files. |
 //! | `recovery` | Verifies the database at startup, and repairs it. |
 //! | `migration` | Converts the databases of earlier releases. |
@@ -14,6 +15,7 @@
 mod batch_file;
 mod database;
 mod directory;
+pub(crate) mod full_disk;
 mod maintenance;
 mod migration;
 mod progress;
@@ -32,6 +34,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 
 use self::directory::{DataDirectory, DatabaseRole};
+use self::full_disk::{DATABASE_FREE_BYTES_MIN, LOG_FREE_BYTES_MIN};
 use self::maintenance::MaintenanceState;
 pub use self::maintenance::{MaintenanceProgress, should_compact};
 use self::recovery::identity;
@@ -55,6 +58,7 @@ pub struct SledStore {
     has_unsaved_identity: AtomicBool,
     database_failure: OnceLock<StoreError>,
     log_failure: OnceLock<StoreError>,
+    has_had_free_space: AtomicBool,
     compaction_count: AtomicU64,
     log_files: LogFiles,
     log_range: Mutex<LogRangeFile>,
@@ -95,6 +99,7 @@ impl SledStore {
             has_unsaved_identity: AtomicBool::new(false),
             database_failure: OnceLock::new(),
             log_failure: OnceLock::new(),
+            has_had_free_space: AtomicBool::new(false),
             compaction_count: AtomicU64::new(0),
             log_range: Mutex::new(LogRangeFile::open(&directory.path, log_files.end())?),
             log_files,
@@ -128,6 +133,7 @@ impl SledStore {
         &self,
         work: impl FnOnce(&mut SegmentWriter<'_>) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
+        self.wait_for_free_space(DATABASE_FREE_BYTES_MIN);
         let mut writer = self.segments.writer();
         self.check_health()?;
         work(&mut writer).map_err(|error| self.fail_database(error))
@@ -177,6 +183,9 @@ impl Store for SledStore {
 
     fn apply(&self, batch: Batch) -> Result<(), StoreError> {
         if batch.is_log_batch()? {
+            if batch.changes.iter().any(|(.., block)| block.is_some()) {
+                self.wait_for_free_space(LOG_FREE_BYTES_MIN);
+            }
             return self.write_log(|log| log.apply(batch));
         }
         self.apply_in_parts(&mut std::iter::once(Ok(batch)), &mut || ())
@@ -189,6 +198,7 @@ impl Store for SledStore {
                 if part.changes.iter().any(|(tree, ..)| identity::TREES.contains(tree)) {
                     self.has_unsaved_identity.store(true, Ordering::Relaxed);
                 }
+                self.wait_for_free_space(DATABASE_FREE_BYTES_MIN);
                 writer.extend_batch(part)?;
                 on_readable();
             }
