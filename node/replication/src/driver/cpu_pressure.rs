@@ -12,8 +12,9 @@ const BUSY_DURATION: Duration = Duration::from_secs(1);
 /// Leases lapse at twice this delay.
 const LEASE_DELAY_TARGET: Duration = Duration::from_millis(100);
 const ADJUSTMENT_INTERVAL: Duration = Duration::from_millis(100);
-const FIRST_PAUSE: Duration = Duration::from_millis(16);
-const PAUSE_MAX: Duration = Duration::from_millis(400);
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+/// Something else may be using the CPU, and a starting node cannot serve until its region has caught up.
+const PAUSE_MAX: Duration = Duration::from_millis(40);
 
 #[derive(Default)]
 pub(super) struct CpuPressure {
@@ -73,7 +74,7 @@ mod tests {
         };
         assert_eq!(
             [pause_after(0, 150), pause_after(80, 90), pause_after(80, 150), pause_after(0, 1)],
-            [0, 0, 400, 0]
+            [0, 0, 40, 0]
         );
     }
 }
