@@ -11,6 +11,9 @@ from tests.support.processes import run
 from tests.support.web import call_api
 
 DISK_MIB = 600
+OLD_KEY = "sess:" + "a" * 32
+NEW_KEY = "sess:" + "b" * 32
+SPRING_KEY = "spring:session:sessions:4fc39ce3-63b3-4e17-b1c4-5e1ed96fb021"
 LOGIN = '{"cookie":{},"passport":{"user":"ada"}}'
 
 
@@ -47,18 +50,23 @@ def test_level_4_accepts_only_what_existing_sessions_need(cluster):
         return call(cluster, node, "session.v1.SessionService/Update", sessionId=session, **fields)
 
     with full[0].connect() as client:
-        client.pipeline([("SET", "sess:old", LOGIN), ("HSET", "visit", "at", "1"), ("SADD", "index", "a", "b")])
+        client.pipeline([("SET", OLD_KEY, LOGIN), ("HSET", "visit", "at", "1"), ("SADD", "index", "a", "b")])
         assert update(full[0], "AAAA").status == 200
         reach_level(full, 4, 0.975)
-        assert client.pipeline([("HSET", "visit", "at", "2"), ("SREM", "index", "a"), ("SETNX", "lock", "1")]) == [0, 1, 1]
+        assert client.pipeline([("HSET", "visit", "at", "2"), ("SREM", "index", "a"), ("SETNX", "lock", "1")]) == [
+            0,
+            1,
+            1,
+        ]
         anonymous = '{"cookie":{},"passport":{},"cart":"' + "x" * 90_000 + '"}'
-        growth = [("RENAME", "sess:old", "sess:new"), ("SET", "sess:new", LOGIN), ("SET", "sess:old", anonymous)]
-        for reply in client.pipeline(growth):
-            assert "OOM" in str(reply)
+        growth = [("RENAME", OLD_KEY, NEW_KEY), ("SET", NEW_KEY, LOGIN), ("SET", OLD_KEY, anonymous)]
+        assert ["OOM" in str(reply) for reply in client.pipeline(growth)] == [True] * 3
     assert [update(node, "AAAA").status for node in full] == [200] * 3
     assert all(b"NAMESPACE_FULL" in update(node, "BBBB").body for node in full)
     cluster.nodes[3].kill()
-    wait_until("doctor blames the outage", lambda: "idle sessions use space" in run(*cluster.command, "doctor", status=None))
+    wait_until(
+        "doctor blames the outage", lambda: "idle sessions use space" in run(*cluster.command, "doctor", status=None)
+    )
 
 
 def test_full_region_takes_only_logouts_from_others(cluster):
@@ -66,16 +74,21 @@ def test_full_region_takes_only_logouts_from_others(cluster):
     site = Load(cluster, nodes=[healthy], value_bytes=20_000)
     site.run(1, 200, mix={"login": 1})
     session = cluster.call("us", "Create", changes={"setAuth": {"principal": "ada"}})["sessionId"]
+    spring = cluster.enter_context(healthy.connect())
+    spring.text("HSET", SPRING_KEY, "creationTime", 1, "lastAccessedTime", 1, "maxInactiveInterval", 1_800)
     cluster.settle()
     reach_level(full, 1, 0.82)
 
     def has_logouts(node):
         response = call(cluster, node, "session.v1.SessionService/Get", sessionId=session)
-        return b"SESSION_REVOKED" in response.body and site.undone_logouts(node) == 0
+        with node.connect() as client:
+            timeout = client.text("HGET", SPRING_KEY, "maxInactiveInterval")
+        return timeout != "1800" and b"SESSION_REVOKED" in response.body and site.undone_logouts(node) == 0
 
     with staying_healthy(cluster.nodes):
         assert site.run(10, 300, workers=600, mix={"login": 1}, logouts=True).failures() == {}
         assert call(cluster, healthy, "directory.v1.DirectoryService/EndAllSessions", principal="ada").status == 200
+        spring.text("HSET", SPRING_KEY, "maxInactiveInterval", 0)
         wait_until("the logouts have arrived", lambda: all(map(has_logouts, full)))
         assert all(node.metric("sojourn_disk_writable") for node in full)
     for node in full:

@@ -5,8 +5,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use sojourn_model::internal::versions::NEVER_RULE_CODE;
 use sojourn_model::session::epoch::contains_any_logout;
-use sojourn_model::session::{DecodeLimits, Partition, ReplicaId, SessionView};
+use sojourn_model::session::{DecodeLimits, Partition, RedisKeyGeneration, ReplicaId, Session};
 use sojourn_storage::engine::LogEntry;
 
 use super::{Replication, ReplicationContext};
@@ -49,5 +50,11 @@ pub(super) fn may_end_sessions(entry: &LogEntry, partition_count: u32) -> bool {
         return entry.has_replication_priority()
             || contains_any_logout(&entry.fragment, &limits).unwrap_or(true);
     }
-    SessionView::open(&entry.fragment, &limits).is_ok_and(|view| view.has_ended())
+    Session::decode(&entry.fragment, &limits).is_ok_and(|fragment| {
+        // Spring's logout keeps the content, in a key that can never be created again.
+        let replaces_final_key = fragment.complete
+            && fragment.birth.redis_after_delete_rule_code == NEVER_RULE_CODE
+            && fragment.birth.redis_key_generation.was_deleted_since(RedisKeyGeneration::NONE);
+        fragment.has_ended() || replaces_final_key
+    })
 }

@@ -42,10 +42,12 @@ impl RedisKeyService {
         writes: impl Iterator<Item = &'w RedisKeyWrite> + Clone,
     ) -> Result<(), Failure> {
         self.coordinator.growth.check(|| {
-            let is_delete = |write: &RedisKeyWrite| metrics_label_for_write(write) == RequestMethod::Revoke;
-            let others = writes.clone().filter(|write| !is_delete(write)).filter_map(growth_of);
-            let growth = others.min_by_key(|growth| (*growth != Growth::Login, *growth))?;
-            if !writes.into_iter().any(is_delete) {
+            let deletes = writes.clone().any(|write| matches!(write.action, RedisKeyAction::Delete { .. }));
+            let growth = writes
+                .filter(|write| metrics_label_for_write(write) != RequestMethod::Revoke)
+                .filter_map(growth_of)
+                .min_by_key(|growth| (*growth != Growth::Login, *growth))?;
+            if !deletes {
                 return Some(growth);
             }
             // This is a logout, unless it moves the content, which then needs space twice.
@@ -60,8 +62,16 @@ fn growth_of(write: &RedisKeyWrite) -> Option<Growth> {
         RedisKeyAction::CreateOrReplace(birth) => {
             let is_session =
                 birth.redis_after_delete_rule_code > NO_LOGOUT_RULE_CODE || bytes >= SESSION_BYTES_MIN;
-            let is_new = birth.creation_cause == RedisKeyCreationCause::WriteToAbsentKey;
-            if is_new && is_session { Growth::of_creation(&write.changes) } else { Growth::Update }
+            match (birth.creation_cause, Growth::of_creation(&write.changes)) {
+                (RedisKeyCreationCause::WriteToAbsentKey, growth)
+                    if is_session || growth == Growth::Login =>
+                {
+                    growth
+                }
+                // Some libraries delete a session in order to save it again.
+                (RedisKeyCreationCause::DeleteAndRecreate, _) if is_session => return Some(Growth::Update),
+                _ => Growth::Update,
+            }
         }
         _ => Growth::of_update(&write.changes)?,
     };
