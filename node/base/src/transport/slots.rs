@@ -101,12 +101,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn full_listen_backlog_drains_within_a_second() {
         let slots = LruConnectionSlots::new(512);
-        let started_at = tokio::time::Instant::now();
         let mut idle = Vec::new();
-        for _ in 0..4_096 {
-            idle.push(slots.acquire().await);
-        }
-        assert!(started_at.elapsed() < Duration::from_secs(1));
+        let accept_all = async {
+            for _ in 0..4_096 {
+                idle.push(slots.acquire().await);
+            }
+        };
+        assert!(tokio::time::timeout(Duration::from_secs(1), accept_all).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
