@@ -26,7 +26,7 @@ pub trait RemoteSessionLookupClient: Send + Sync + 'static {
     async fn fetch_states(&self, from: ReplicaId, keys: &[Key]) -> Option<Vec<PeerRecord>>;
 
     /// Unstable. Waits until this node has the writes to `partition` that the reachable replicas have now. Returns `false`
-    /// if it cannot tell.
+    /// if it cannot determine that.
     #[doc(hidden)]
     async fn wait_for_barrier(&self, _partition: Partition) -> bool {
         false
