@@ -69,9 +69,7 @@ impl MemoryBudget {
         };
         let defaults = EngineConfig::default();
         let shrink = |setting: &mut usize, default: usize, share: usize| {
-            if *setting == default {
-                *setting = default.min(share.max(1 << 20));
-            }
+            lower_if_default(setting, default, share.max(1 << 20));
         };
         let log_pending_share = (process_bytes / 32).max(engine.block_bytes_max);
         shrink(&mut engine.log_pending_bytes_max, defaults.log_pending_bytes_max, log_pending_share);
@@ -82,10 +80,8 @@ impl MemoryBudget {
         let send_buffer_share = (process_bytes / 32).max(replication.in_flight_bytes_max);
         shrink(&mut replication.buffer_bytes_max, defaults.buffer_bytes_max, send_buffer_share);
         shrink(&mut replication.forward_bytes_max, defaults.forward_bytes_max, process_bytes / 64);
-        if api.calls_max == ApiConfig::default().calls_max {
-            let calls_max = (process_bytes / BUDGET_BYTES_PER_IN_FLIGHT_REQUEST).max(IN_FLIGHT_REQUESTS_MIN);
-            api.calls_max = api.calls_max.min(calls_max);
-        }
+        let calls_max = (process_bytes / BUDGET_BYTES_PER_IN_FLIGHT_REQUEST).max(IN_FLIGHT_REQUESTS_MIN);
+        lower_if_default(&mut api.calls_max, ApiConfig::default().calls_max, calls_max);
         if engine.dirty_bytes_max == 0 {
             engine.dirty_bytes_max = (engine.cache_bytes_max / 4 * 3).max(CACHE_LIMIT_BYTES_MIN);
         }
@@ -96,33 +92,26 @@ impl MemoryBudget {
     pub(crate) fn limit_clients(self, config: &mut Settings) {
         let bytes = self.process_bytes.max(RECOMMENDED_BYTES_MIN);
         let defaults = TransportLimits::default();
-        let limits = [
-            (
-                &mut config.redis.connections_max,
-                RedisConfig::default().connections_max,
-                bytes / BUDGET_BYTES_PER_REDIS_CONNECTION,
-            ),
-            (
-                &mut config.http.connections_max,
-                HttpConfig::default().connections_max,
-                bytes / BUDGET_BYTES_PER_HTTP_CONNECTION,
-            ),
-            (
-                &mut config.transport.connections_max,
-                defaults.connections_max,
-                bytes / BUDGET_BYTES_PER_GRPC_CONNECTION,
-            ),
-            (
-                &mut config.transport.client_buffer_bytes_max,
-                defaults.client_buffer_bytes_max,
-                CLIENT_BUFFER_BYTES_MIN.max(bytes / 8),
-            ),
-        ];
-        for (setting, default, share) in limits {
-            if *setting == default {
-                *setting = default.min(share);
-            }
-        }
+        lower_if_default(
+            &mut config.redis.connections_max,
+            RedisConfig::default().connections_max,
+            bytes / BUDGET_BYTES_PER_REDIS_CONNECTION,
+        );
+        lower_if_default(
+            &mut config.http.connections_max,
+            HttpConfig::default().connections_max,
+            bytes / BUDGET_BYTES_PER_HTTP_CONNECTION,
+        );
+        lower_if_default(
+            &mut config.transport.connections_max,
+            defaults.connections_max,
+            bytes / BUDGET_BYTES_PER_GRPC_CONNECTION,
+        );
+        lower_if_default(
+            &mut config.transport.client_buffer_bytes_max,
+            defaults.client_buffer_bytes_max,
+            CLIENT_BUFFER_BYTES_MIN.max(bytes / 8),
+        );
     }
 
     /// Returns the memory that is left once the cache has shrunk completely. Buffers may use a quarter of the budget.
@@ -165,6 +154,12 @@ impl MemoryBudget {
             let interval = if is_near { CHECK_INTERVAL_NEAR_BUDGET } else { CHECK_INTERVAL_FAR_FROM_BUDGET };
             tokio::time::sleep(interval).await;
         }
+    }
+}
+
+fn lower_if_default(setting: &mut usize, default: usize, share: usize) {
+    if *setting == default {
+        *setting = default.min(share);
     }
 }
 

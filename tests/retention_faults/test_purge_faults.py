@@ -18,9 +18,9 @@ from tests.retention.markers import (
     wait_until_purged,
 )
 from tests.storage.sessions import Sessions
+from tests.stress.limits import mount_volume, resize_volume
 from tests.support.cluster import Cluster
 from tests.support.polling import wait_until
-from tests.support.processes import run
 from tests.support.shim import Disk, Shim
 
 MIB = 1 << 20
@@ -36,17 +36,6 @@ def plant_outdated_markers(cluster):
     markers = Markers(cluster)
     markers.outdate()
     return markers
-
-
-def mount_volume(cluster, size):
-    """Puts the node's data on a file system that uses memory only for what is written."""
-    data = cluster.nodes[0].directory / "data"
-    data.mkdir()
-    run("mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", data, status=None)
-    if not data.is_mount():
-        pytest.skip("this user cannot mount a file system")
-    cluster.callback(run, "umount", data)
-    return lambda new_size: run("mount", "-o", f"remount,size={new_size}", data)
 
 
 @pytest.mark.parametrize("disk", [Disk.KILLING, Disk.FULL], ids=["kill", "full disk"])
@@ -134,8 +123,8 @@ def test_purge_finishes_under_load(cluster):
 
 def test_nearly_full_disk_delays_only_the_database_purge(cluster, binaries):
     cluster.configure(CONFIG + SHORT_AGE)
-    resize = mount_volume(cluster, "48M")
     (node,) = cluster.nodes
+    mount_volume(cluster, node.directory / "data", 48)
     node.start(binaries)
     node.wait_until_ready()
     markers = plant_outdated_markers(cluster)
@@ -143,7 +132,7 @@ def test_nearly_full_disk_delays_only_the_database_purge(cluster, binaries):
     wait_until("the log is purged", lambda: places(node, DEAD) == {"segments"})
     assert node.metric(PURGED_UNTIL) == 0
     assert node.is_ready()
-    resize("200M")
+    resize_volume(node.directory / "data", 200)
     wait_until_purged(node)
     markers.check_purged(node)
 
@@ -191,8 +180,8 @@ def test_regions_converge_after_a_partition_longer_than_the_log(binaries, tmp_pa
 
 def test_default_log_grows_only_while_the_volume_has_room(cluster, binaries):
     cluster.configure(CONFIG + "engine.cache_bytes_max = '4GiB'\n")
-    resize = mount_volume(cluster, "100G")
     (node,) = cluster.nodes
+    mount_volume(cluster, node.directory / "data", 100 << 10)
     node.start(binaries)
     node.wait_until_ready()
     with node.connect() as client:
@@ -201,9 +190,9 @@ def test_default_log_grows_only_while_the_volume_has_room(cluster, binaries):
     node.restart()
     assert node.metric("sojourn_log_limit_bytes") == 2_048 * MIB
     assert node.metric("sojourn_log_bytes") > 280 * MIB
-    resize("1G")
+    resize_volume(node.directory / "data", 1 << 10)
     wait_until("the log shrinks", lambda: node.metric("sojourn_log_bytes") <= 256 * MIB)
-    resize("100G")
+    resize_volume(node.directory / "data", 100 << 10)
     add_config(node, "engine.log_disk_bytes_max = '256MiB'\n")
     node.restart()
     assert node.metric("sojourn_log_limit_bytes") == 256 * MIB
