@@ -19,6 +19,7 @@ pub(crate) async fn apply_verdicts(
         let verdict = verdicts.borrow_and_update().clone();
         accepts_requests.set(verdict.accepts_requests() && !stopping.is_cancelled());
         replication.set_local_fault(verdict.local_fault);
+        replication.set_disk_stalled(verdict.is_disk_stalled);
         replication.set_serving_requests(verdict.may_own_partitions);
         tokio::select! {
             () = stopping.cancelled() => {}

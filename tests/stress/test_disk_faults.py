@@ -48,6 +48,61 @@ def test_reads_and_logouts_continue_during_a_stall(binaries, tmp_path, faulty, s
         assert not any(map(load.undone_logouts, cluster.nodes))
 
 
+def test_writes_to_uncached_sessions_delay_no_logout(binaries, tmp_path):
+    with Cluster(binaries, tmp_path, eu=3, us=1) as cluster:
+        hosts = Region(cluster).hosts[:3]
+        *frozen, healthy = cluster.start().nodes
+        sessions = Sessions()
+        sessions.write(healthy, range(8_000))
+        cluster.settle()
+        cluster.restart_together(binaries)
+        loads = [Load(cluster, nodes=frozen), Load(cluster, nodes=[healthy])]
+        for load in loads:
+            load.log_in(200)
+        cluster.settle()
+        with staying_healthy(frozen):
+            set_disks(hosts, Disk.FROZEN)
+            sessions.write(healthy, range(8_000))
+            for load in loads:
+                assert load.run(5, 100, mix={"read": 1}, logouts=True).failures() == {}
+                assert not any(map(load.undone_logouts, frozen))
+            assert all(node.metric("sojourn_write_restriction") for node in frozen)
+            assert "has a stalled disk" in run(*cluster.command, "doctor", status=None)
+            set_disks(hosts, Disk.HEALTHY)
+            assert all(map(sessions.check, frozen))
+
+
+def test_one_write_reveals_the_stall_of_an_idle_region(binaries, tmp_path):
+    """Only the replicas of the write notice the stall by themselves."""
+    with Cluster(binaries, tmp_path, eu=7) as cluster:
+        hosts = Region(cluster).hosts
+        cluster.start()
+        with staying_healthy(cluster.nodes):
+            set_disks(hosts, Disk.STALLED)
+            cluster.call("eu", "Create", options={"durability": "DURABILITY_BUFFERED"})
+            wait_until("all report it", lambda: all(it.metric("sojourn_write_restriction") for it in cluster.nodes))
+            set_disks(hosts, Disk.HEALTHY)
+            cluster.settle()
+
+
+def test_evicted_node_returns_when_the_other_disks_stall_too(binaries, tmp_path):
+    with Cluster(binaries, tmp_path, eu=3) as cluster:
+        hosts = Region(cluster).hosts
+        load = Load(cluster.start(), nodes=cluster.nodes[1:])
+        load.log_in()
+
+        def is_first_ready():
+            assert load.run(1, 100, workers=300, logouts=True).failures("read") == {}
+            return hosts[0].node.is_ready()
+
+        set_disks(hosts[:1], Disk.STALLED)
+        wait_until("the node is evicted", lambda: not is_first_ready())
+        set_disks(hosts, Disk.STALLED)
+        wait_until("the node is admitted", is_first_ready)
+        set_disks(hosts, Disk.HEALTHY)
+        assert not any(map(load.undone_logouts, cluster.nodes))
+
+
 @SCOPES
 @pytest.mark.parametrize("fault", [Disk.FAILING_SYNCS, Disk.FULL], ids=["fsync", "write"])
 def test_restart_after_an_error_keeps_buffered_writes(binaries, tmp_path, size, faulty, fault):

@@ -19,7 +19,7 @@
 
 #define NS_PER_S 1000000000
 
-enum disk { HEALTHY, FULL, STALLED, KILLING, FAILING_SYNCS, FAILING_READS };
+enum disk { HEALTHY, FULL, STALLED, KILLING, FAILING_SYNCS, FAILING_READS, FROZEN };
 
 struct faults {
     int64_t clock_offset_ns;
@@ -79,7 +79,7 @@ static int disk_accepts(int file) {
     if (faults->disk == HEALTHY && faults->steps_left <= 0) return 1;
     if (file <= STDERR_FILENO || fstat(file, &status) || !(S_ISREG(status.st_mode) || S_ISDIR(status.st_mode))) return 1;
     count_step();
-    while (faults->disk == STALLED) usleep(10000);
+    while (faults->disk == STALLED || faults->disk == FROZEN) usleep(10000);
     if (faults->disk != FULL) return 1;
     errno = ENOSPC;
     return 0;
@@ -95,9 +95,10 @@ static int disk_syncs(int file) {
 static int disk_reads(int file, off64_t offset, size_t size) {
     struct stat status;
     char link[32], path[PATH_MAX] = "";
-    if (faults->disk != FAILING_READS && !faults->bad_inode) return 1;
+    if (faults->disk != FAILING_READS && faults->disk != FROZEN && !faults->bad_inode) return 1;
     snprintf(link, sizeof link, "/proc/self/fd/%d", file);
     if (fstat(file, &status) || readlink(link, path, sizeof path - 1) < 0 || !strstr(path, "/data/")) return 1;
+    while (faults->disk == FROZEN) usleep(10000);
     if (offset < 0) offset = lseek(file, 0, SEEK_CUR);
     int is_bad = (int64_t)status.st_ino == faults->bad_inode && (size_t)(faults->bad_offset - offset) < size;
     if (faults->disk != FAILING_READS && !is_bad) return 1;

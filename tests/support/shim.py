@@ -19,6 +19,8 @@ class Disk(IntEnum):
     KILLING = 3
     FAILING_SYNCS = 4
     FAILING_READS = 5
+    # Reads stall too.
+    FROZEN = 6
 
 
 def _compile(directory: Path) -> None:

@@ -12,6 +12,9 @@ use sojourn_storage::store::Store;
 
 use super::handler::RequestHandler;
 
+/// How long a statistic waits for a stalled disk. A disk that is only full responds within this time.
+const STALLED_DISK_WAIT: Duration = Duration::from_millis(250);
+
 #[derive(Default)]
 pub(super) struct DiskUsage {
     pub(super) used_bytes: u64,
@@ -20,6 +23,26 @@ pub(super) struct DiskUsage {
 }
 
 impl RequestHandler {
+    /// Abandons `query` during a stall, so that the status and the metrics can still report the stall.
+    pub(super) async fn unless_disk_stalls<T>(&self, query: impl Future<Output = T>) -> Option<T> {
+        let mut query = std::pin::pin!(query);
+        loop {
+            match tokio::time::timeout(STALLED_DISK_WAIT, &mut query).await {
+                Ok(result) => return Some(result),
+                Err(_) if self.coordinator.engine.is_disk_stalled() => return None,
+                Err(_) => {}
+            }
+        }
+    }
+
+    pub(super) async fn live_session_count(&self) -> Option<u64> {
+        // Each abandoned read would occupy a thread until the stall ends.
+        if self.coordinator.engine.is_disk_stalled() {
+            return None;
+        }
+        self.unless_disk_stalls(self.request_service.estimate_live_sessions()).await?.ok()
+    }
+
     /// Measures the data directory on a blocking thread. What cannot be measured has its default value.
     pub(super) async fn disk_usage(&self, store: &Arc<dyn Store>) -> DiskUsage {
         let store = store.clone();
@@ -28,7 +51,10 @@ impl RequestHandler {
             free_bytes: store.free_bytes().unwrap_or_default(),
             corrupt_databases: store.corrupt_database_count().unwrap_or_default(),
         };
-        self.coordinator.env.spawn.run_blocking(query).await.unwrap_or_default()
+        self.unless_disk_stalls(self.coordinator.env.spawn.run_blocking(query))
+            .await
+            .flatten()
+            .unwrap_or_default()
     }
 
     /// Returns how far this node may be behind on each region's logouts. With a lag of 2 seconds, it may be

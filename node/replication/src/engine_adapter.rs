@@ -56,6 +56,8 @@ impl Replication {
             context.clone().redate_writes_after_clock_correction(engine.clone()),
         );
         context.spawn_worker("replication.majority", context.clone().report_serving_majority(engine.clone()));
+        context
+            .spawn_worker("replication.disk_probe", context.clone().probe_disk_after_reports(engine.clone()));
         context.restore_backlogs(&engine);
         context.spawn_worker("replication.backlogs", context.clone().save_backlogs(engine.clone()));
         context.spawn_worker("replication.collection", context.clone().control_tombstone_collection(engine));

@@ -139,7 +139,7 @@ impl Metrics {
     async fn add_session_metrics(&self, page: &mut MetricsPage, stats: &EngineStats) {
         // If the sessions cannot be counted, report 0 instead of failing the scrape. The next scrape tries
         // again.
-        let live = self.handler.request_service.estimate_live_sessions().await.unwrap_or_default();
+        let live = self.handler.live_session_count().await.unwrap_or_default();
         page.add_gauge(
             "sojourn_live_sessions",
             "Live sessions stored on this node, estimated from a sample above 4,096 records",

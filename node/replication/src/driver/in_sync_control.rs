@@ -23,6 +23,12 @@ impl Replication {
         self.context.handle_input(CoreInput::InSync(Input::LocalFault(fault)));
     }
 
+    /// Unstable. Reports a stall, or its end. It counts as a fault only if the region has working disks.
+    #[doc(hidden)]
+    pub fn set_disk_stalled(&self, is_stalled: bool) {
+        self.context.handle_input(CoreInput::InSync(Input::DiskStalled(is_stalled)));
+    }
+
     /// Unstable. Sets whether this node serves when it cannot reach a majority of its region, as it does by default.
     #[doc(hidden)]
     pub fn set_minority_may_serve(&self, may_serve: bool) {
@@ -66,6 +72,8 @@ impl ReplicationContext {
         if *self.missed_writes_sender.borrow() != *missed {
             self.missed_writes_sender.send_replace(missed.clone());
         }
+        let reports = core.in_sync().disk_fault_reports();
+        self.disk_fault_reports_sender.send_if_modified(|last| std::mem::replace(last, reports) != reports);
         let status = core.in_sync().status();
         self.in_sync_status_sender.send_if_modified(|last| {
             if *last == status {

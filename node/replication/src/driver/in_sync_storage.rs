@@ -1,4 +1,4 @@
-//! Passes the in-sync set's evictions to the storage engine, and keeps its backlogs across restarts.
+//! Connects the in-sync set to the storage engine.
 
 use std::sync::Arc;
 
@@ -26,6 +26,16 @@ impl ReplicationContext {
             let evicted = status.excluded.iter().filter_map(|node| to_replica(node.replica_id));
             let minority_may_serve = self.state.lock().core.in_sync().is_minority_allowed();
             engine.set_serving_majority(members.collect(), evicted.collect(), minority_may_serve);
+        }
+    }
+
+    /// Finds out whether this node shares each disk fault that a member reports.
+    pub(crate) async fn probe_disk_after_reports(self: Arc<Self>, engine: Arc<Engine>) {
+        let mut reports = self.disk_fault_reports_sender.subscribe();
+        while reports.changed().await.is_ok() {
+            self.handle_input(CoreInput::InSync(Input::ProbingDisk(true)));
+            engine.probe_disk().await;
+            self.handle_input(CoreInput::InSync(Input::ProbingDisk(false)));
         }
     }
 

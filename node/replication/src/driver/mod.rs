@@ -126,6 +126,7 @@ pub(crate) struct ReplicationContext {
     region_connectivity_sender: watch::Sender<RegionConnectivity>,
     in_sync_status_sender: watch::Sender<InSyncStatus>,
     missed_writes_sender: watch::Sender<crate::in_sync::MissedWrites>,
+    disk_fault_reports_sender: watch::Sender<u64>,
     pub(crate) state: Mutex<ReplicationDriverState>,
 }
 
@@ -224,6 +225,7 @@ impl Replication {
             region_connectivity_sender,
             in_sync_status_sender,
             missed_writes_sender: watch::Sender::default(),
+            disk_fault_reports_sender: watch::Sender::default(),
             state: Mutex::new(state),
         });
         context.spawn_worker("replication.membership", context.clone().watch_membership());

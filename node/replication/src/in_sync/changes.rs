@@ -16,6 +16,7 @@ const PROPOSAL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
 impl InSyncMachine {
     pub(super) fn on_report(&mut self, from: ReplicaId, report: Report) {
+        self.count_disk_fault(from, &report);
         let Some(neighbor) = self.neighbors.get_mut(&from) else { return };
         let set = report.set.clone();
         neighbor.leases.record_reported_set(&set);
@@ -111,7 +112,8 @@ impl InSyncMachine {
     }
 
     pub(super) fn review_set(&mut self) {
-        let complaints = self.complaints();
+        let mut complaints = self.complaints();
+        self.suspect_all_disks_while_probing(&mut complaints);
         let Some(members) =
             self.select_members(&complaints).filter(|members| *members != self.known_members())
         else {
@@ -178,6 +180,7 @@ impl InSyncMachine {
         // The fault of this node may be the reason why its links have closed.
         let may_be_minority = self.may_minority_serve()
             && self.local_fault.is_none()
+            && !self.disk.is_stalled
             && (is_member || self.has_waited_for_links());
         let is_blocked = self.now >= self.unblocked_at.max(self.awake_since) + BLOCKED_MAJORITY_WAIT;
         if may_be_minority && is_member && is_blocked && healthy.contains(&self.me) && healthy != connected {

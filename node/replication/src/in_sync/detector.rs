@@ -140,7 +140,7 @@ impl InSyncMachine {
             neighbor.suspicion.observe(symptom);
         }
         let is_behind = !self.is_started || !surroundings.is_caught_up();
-        self.own_suspicion.observe(self.local_fault.or(is_behind.then_some(NodeFault::OutOfSync)));
+        self.own_suspicion.observe(self.fault_to_admit().or(is_behind.then_some(NodeFault::OutOfSync)));
         if self.now < self.leased_until()
             && self.other_members().all(|(id, _)| !surroundings.is_lagging(id, true))
         {
@@ -151,7 +151,7 @@ impl InSyncMachine {
 
     pub(super) fn update_reported_faults(&mut self) {
         let is_member = self.is_member(self.me);
-        let own_fault = self.local_fault.or(self.own_suspicion.verdict(is_member, self.now));
+        let own_fault = self.fault_to_admit().or(self.own_suspicion.verdict(is_member, self.now));
         let verdict = |(id, neighbor): (&ReplicaId, &Neighbor)| {
             Some((*id, neighbor.suspicion.verdict(is_member && self.is_member(*id), self.now)?))
         };

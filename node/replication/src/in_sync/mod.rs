@@ -20,6 +20,7 @@
 mod backlogs;
 mod changes;
 mod detector;
+mod disk_stalls;
 mod leases;
 mod messages;
 mod permissions;
@@ -38,6 +39,7 @@ pub(crate) use sojourn_proto::cluster::v1::NodeFault;
 pub(crate) use self::backlogs::{Backlogs, MissedWrites};
 pub use self::detector::NEIGHBOR_TIMEOUT;
 use self::detector::Suspicion;
+use self::disk_stalls::DiskState;
 pub use self::leases::LEASE_DURATION;
 use self::leases::Leases;
 use self::messages::Faults;
@@ -92,6 +94,9 @@ pub(crate) enum Input {
     /// Whether this node wants to own partitions.
     Serving(bool),
     LocalFault(Option<NodeFault>),
+    DiskStalled(bool),
+    /// Whether a write is outstanding that tests this node's disk.
+    ProbingDisk(bool),
     /// Whether the configuration lets a minority serve.
     MinorityAllowed(bool),
     /// A Redis client is using this node.
@@ -137,6 +142,7 @@ pub(crate) struct InSyncMachine {
     majority_elsewhere_until: Duration,
 
     local_fault: Option<NodeFault>,
+    disk: DiskState,
     own_suspicion: Suspicion,
     /// The faults that this node reports.
     faults: Faults,
@@ -210,6 +216,8 @@ impl InSyncMachine {
             }
             Input::LocalFault(_) if self.local_fault == Some(NodeFault::Stopped) => {}
             Input::LocalFault(fault) => self.local_fault = fault,
+            Input::DiskStalled(is_stalled) => self.disk.is_stalled = is_stalled,
+            Input::ProbingDisk(is_probing) => self.disk.is_probing = is_probing,
             Input::MinorityAllowed(is_allowed) => self.is_minority_allowed = is_allowed,
             Input::LeasesNeeded => {
                 self.is_started = true;

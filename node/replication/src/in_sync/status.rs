@@ -61,7 +61,8 @@ impl InSyncMachine {
 
     /// Prefers the fault that a node reports about itself, because the others see only its effects.
     fn fault_of(&self, id: ReplicaId, complaints: &Complaints) -> NodeFault {
-        let admitted = self.neighbors.get(&id).map_or(self.local_fault, |neighbor| neighbor.admitted_fault);
+        let admitted =
+            self.neighbors.get(&id).map_or(self.fault_to_admit(), |neighbor| neighbor.admitted_fault);
         let admitted =
             admitted.filter(|fault| !matches!(fault, NodeFault::Unspecified | NodeFault::OutOfSync));
         let is_party = |other: ReplicaId| {

@@ -126,7 +126,7 @@ impl ReadinessMonitor {
             sync_problem: self.find_sync_problem(&in_sync).or_else(|| {
                 (!self.access_control.has_cluster_rules()).then_some(Problem::MissingAccessRules)
             }),
-            log_write_age: self.coordinator.engine.log_write_age(),
+            is_disk_stalled: self.coordinator.engine.is_disk_stalled(),
             is_rejecting_requests: !self.coordinator.readiness.is_ready(),
             region: region_view(&in_sync, self.coordinator.router.local_replica()),
         }

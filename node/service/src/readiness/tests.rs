@@ -5,8 +5,7 @@ use sojourn_proto::cluster::v1::NodeFault;
 
 use super::problem::Problem;
 use super::verdict::{
-    FREEZE_DURATION_MIN, LOG_WRITE_AGE_MAX, OUT_OF_SYNC_GRACE_PERIOD, Observation, ReadinessEvaluator,
-    Verdict,
+    FREEZE_DURATION_MIN, OUT_OF_SYNC_GRACE_PERIOD, Observation, ReadinessEvaluator, Verdict,
 };
 
 fn excluded() -> Observation {
@@ -50,10 +49,8 @@ fn node_that_was_frozen_gets_no_grace_period() {
 
 #[test]
 fn stalled_disk_is_reported_but_leaves_the_node_ready() {
-    let after = |log_write_age| first_verdict(Observation { log_write_age, ..Observation::default() });
-    assert_eq!(after(LOG_WRITE_AGE_MAX).local_fault, None);
-    let stalled = after(LOG_WRITE_AGE_MAX * 2);
-    assert_eq!(stalled.local_fault, Some(NodeFault::Disk));
+    let stalled = first_verdict(Observation { is_disk_stalled: true, ..Observation::default() });
+    assert!(stalled.is_disk_stalled);
     assert!(stalled.is_ready() && stalled.may_own_partitions);
 }
 

@@ -15,8 +15,6 @@ use super::problem::Problem;
 pub(super) const OUT_OF_SYNC_GRACE_PERIOD: Duration = Duration::from_millis(700);
 /// A gap this long between two observations means that the process was frozen, and already out of sync meanwhile.
 pub(super) const FREEZE_DURATION_MIN: Duration = Duration::from_secs(3);
-/// How long a log write may be outstanding before the disk counts as stalled.
-pub(super) const LOG_WRITE_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The state of the node at one moment.
 #[derive(Default)]
@@ -25,7 +23,7 @@ pub(super) struct Observation {
     pub(super) local_problems: Vec<Problem>,
     /// Why the node may not serve its own data, if it is excluded or behind.
     pub(super) sync_problem: Option<Problem>,
-    pub(super) log_write_age: Duration,
+    pub(super) is_disk_stalled: bool,
     /// Whether admission control, which follows the verdict, still rejects requests.
     pub(super) is_rejecting_requests: bool,
     pub(super) region: RegionView,
@@ -52,6 +50,9 @@ pub struct Verdict {
     pub(super) problems: Vec<Problem>,
     /// The fault to report to the region. It decides the in-sync set, so it never depends on that set.
     pub local_fault: Option<NodeFault>,
+    /// A stall is only reported. The region evicts the node if it can spare it, so a region whose disks are all
+    /// busy keeps serving.
+    pub is_disk_stalled: bool,
     /// Whether the node offers to own partitions. Like `local_fault`, it never depends on the in-sync set.
     pub may_own_partitions: bool,
     /// The in-sync set at the time of the verdict.
@@ -96,10 +97,7 @@ pub(super) struct ReadinessEvaluator {
 impl ReadinessEvaluator {
     pub(super) fn evaluate(&mut self, observation: Observation, now: Duration) -> Verdict {
         let mut problems = observation.local_problems;
-        // A stall is only reported. The region evicts the node if it can spare it, so a region whose disks are
-        // all busy keeps serving.
-        let stall = (observation.log_write_age > LOG_WRITE_AGE_MAX).then_some(NodeFault::Disk);
-        let local_fault = problems.iter().find_map(Problem::local_fault).or(stall);
+        let local_fault = problems.iter().find_map(Problem::local_fault);
         let may_own_partitions = problems.is_empty();
 
         self.out_of_sync_since =
@@ -115,6 +113,12 @@ impl ReadinessEvaluator {
             problems.push(Problem::Starting);
         }
         self.ready_at = problems.is_empty().then_some(now);
-        Verdict { problems, local_fault, may_own_partitions, region: observation.region }
+        Verdict {
+            problems,
+            local_fault,
+            is_disk_stalled: observation.is_disk_stalled,
+            may_own_partitions,
+            region: observation.region,
+        }
     }
 }

@@ -1,11 +1,31 @@
-//! Measures how long the log writer has been waiting for the disk.
+//! Measures how long writes have been waiting for the disk.
 
 use std::time::Duration;
 
 use super::Engine;
 use super::shared::EngineShared;
 
+/// How long writes may wait before the disk counts as stalled.
+const DISK_WAIT_MAX: Duration = Duration::from_secs(1);
+
 impl Engine {
+    /// Unstable. Returns whether the current log write is overdue, or a read that replicated writes wait for.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_disk_stalled(&self) -> bool {
+        let is_log_stalled = self.log_write_age() > DISK_WAIT_MAX;
+        let reads = self.shared.disk_read_queue.lock();
+        is_log_stalled
+            || reads.delays_merges && reads.stalled_for(self.shared.env.clock.monotonic()) > DISK_WAIT_MAX
+    }
+
+    /// Unstable. Waits until the disk has completed or failed a new write. An idle node notices a stall only this way.
+    #[doc(hidden)]
+    pub async fn probe_disk(&self) {
+        // The engine reports a failure itself.
+        let _ = self.shared.log.force_sync().await;
+    }
+
     /// Unstable. Returns how long the current log write or sync has been outstanding, or zero if there is none.
     #[doc(hidden)]
     #[must_use]

@@ -57,6 +57,7 @@ fn check_eviction(fault: NodeFault, inject: impl Fn(&mut Region, u16), delay_ms:
             region.node_mut(id).replica.defers = None;
         }
         region.handle(bad, Input::LocalFault(None));
+        region.handle(bad, Input::DiskStalled(false));
         region.connect_all();
         run(&mut region, 1_000);
         assert_eq!(region.readers().len(), usize::from(size));
@@ -115,6 +116,49 @@ fn node_with_future_dated_writes_is_evicted() {
 fn node_that_reports_its_own_fault_is_evicted() {
     let fill_disk = |region: &mut Region, bad| region.handle(bad, Input::LocalFault(Some(NodeFault::Disk)));
     check_eviction(NodeFault::Disk, fill_disk, |_, _| 0);
+    check_eviction(NodeFault::Disk, |region, bad| region.handle(bad, Input::DiskStalled(true)), |_, _| 0);
+}
+
+#[test]
+fn node_that_notices_a_regional_stall_first_is_not_evicted() {
+    for size in [3, 5] {
+        let mut region = Region::new(size, false);
+        region.handle(1, Input::DiskStalled(true));
+        for (input, ms) in [(Input::ProbingDisk(true), 25), (Input::DiskStalled(true), 1_100)] {
+            run(&mut region, ms);
+            (2..=size).for_each(|id| region.handle(id, input.clone()));
+        }
+        run(&mut region, 5_000);
+        for id in region.ids() {
+            assert_eq!(region.node(id).machine.disk_fault_reports(), u64::from(size) - 1);
+            region.handle(id, Input::ProbingDisk(false));
+            run(&mut region, 25);
+            region.handle(id, Input::DiskStalled(false));
+        }
+        run(&mut region, 1_000);
+        assert!(region.nodes.iter().all(|node| node.machine.status().evictions_total == 0));
+    }
+}
+
+#[test]
+fn evicted_node_returns_when_its_stall_spreads_to_the_region() {
+    let failure = Input::LocalFault(Some(NodeFault::Disk));
+    for (size, fault, first_reader) in
+        [(3, Input::DiskStalled(true), 1), (5, Input::DiskStalled(true), 1), (3, failure, 2)]
+    {
+        let mut region = Region::new(size, false);
+        region.handle(1, fault);
+        for id in 2..=size {
+            run(&mut region, 2_000);
+            assert!(!region.readers().contains(&1));
+            region.handle(id, Input::DiskStalled(true));
+        }
+        for _ in 0..3 {
+            run(&mut region, 2_000);
+            assert_eq!(region.readers(), Vec::from_iter(first_reader..=size));
+        }
+        assert!(region.is_safe());
+    }
 }
 
 #[test]

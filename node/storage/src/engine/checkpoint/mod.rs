@@ -117,7 +117,7 @@ impl EngineShared {
         let mut partitions = (0..).map(Partition).zip(&self.partition_states);
         let mut written_partitions = Vec::new();
         while let Some(group) =
-            self.snapshot_next_partition_group(&running, &mut partitions, group_bytes).await
+            self.snapshot_next_partition_group(&running, &mut partitions, group_bytes).await?
         {
             let mut unwritten_bytes: usize = group.iter().map(|(_, snapshot)| snapshot.dirty_bytes).sum();
             // Sync the log first. If records survived a crash without their log entries, this node could not
@@ -175,23 +175,31 @@ impl EngineShared {
     /// Snapshots the changed records of the next partitions that `partitions` yields. Stops once those
     /// records total at least `group_bytes`. Returns `None` if no remaining partition has changes.
     async fn snapshot_next_partition_group<'c>(
-        &self,
+        self: &Arc<Self>,
         running: &RunningCheckpoint<'_>,
         partitions: impl Iterator<Item = (Partition, &'c SharedPartitionState)>,
         group_bytes: usize,
-    ) -> Option<Vec<(Partition, CheckpointSnapshot)>> {
+    ) -> Result<Option<Vec<(Partition, CheckpointSnapshot)>>, EngineError> {
         let mut budget = SNAPSHOT_RECORDS_PER_STEP;
         let mut group = Vec::new();
         let mut bytes = 0;
         for (partition, cell) in partitions {
-            self.with_partition_lock(cell, |state| {
+            let try_start = |state: &mut PartitionState| {
+                // The version vector covers these writes, so a replay would skip them.
+                if state.unmerged_keys().next().is_some() {
+                    return false;
+                }
                 self.bound_unknown_expiries(state);
                 let (_, dirty_bytes) = state.cached_and_dirty_bytes();
                 state.start_checkpoint(self.env.clock.monotonic(), self.config.base_bytes_min, |keys| {
                     running.on_snapshot_started(dirty_bytes);
                     self.displaced_records.lock().checkpoint(keys.iter().copied())
                 });
-            });
+                true
+            };
+            while !self.with_partition_lock(cell, try_start) {
+                self.complete_postponed_merges(cell).await?;
+            }
             let snapshot = loop {
                 let snapshot = cell.state.lock().collect_snapshot(&mut budget);
                 if budget > 0 {
@@ -207,6 +215,6 @@ impl EngineShared {
                 break;
             }
         }
-        (!group.is_empty()).then_some(group)
+        Ok((!group.is_empty()).then_some(group))
     }
 }

@@ -5,7 +5,6 @@ use sojourn_model::internal::is_older_than_retention;
 use sojourn_model::session::Session;
 
 use super::withheld::withhold;
-use crate::engine::disk::corrupt_record_error;
 use crate::engine::error::EngineError;
 use crate::engine::log::{LogEntry, read_block};
 use crate::engine::partition::{CacheLookup, LoadedRecord, PartitionState};
@@ -106,7 +105,10 @@ impl EngineShared {
                 Ok(
                     MergeOutcome::Unchanged | MergeOutcome::RetentionExpired | MergeOutcome::CacheMiss { .. },
                 ) => Ok(()),
-                Err(error) => Err(corrupt_record_error(error)),
+                Err(error) => {
+                    self.reject_logged_write(entry.key, &error);
+                    Ok(())
+                }
             }
         })
     }

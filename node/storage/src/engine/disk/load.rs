@@ -29,12 +29,14 @@ impl EngineShared {
         self.event_counters.disk_reads.fetch_add(1, Ordering::Relaxed);
         let _waiting = self.disk_backlog.add_operation();
         let (send, receive) = oneshot::channel();
-        if self.disk_read_queue.lock().enqueue(key, send) {
+        if self.disk_read_queue.lock().enqueue(key, send, self.env.clock.monotonic()) {
             let shared = Arc::clone(self);
             self.env.spawn.blocking(Box::new(move || shared.drain_read_queue()));
         }
         let stored = receive.await.map_err(|_| EngineError::not_ready("the storage engine has stopped"))?;
-        Ok(LoadedRecord { key, read_outcome: stored?, eviction_count_before_read })
+        let loaded = LoadedRecord { key, read_outcome: stored?, eviction_count_before_read };
+        self.merge_postponed_writes(&loaded)?;
+        Ok(loaded)
     }
 
     /// Serves queued reads until the queue is empty. Blocks on disk I/O.
@@ -50,8 +52,10 @@ impl EngineShared {
                 };
                 next
             };
+            let stored = self.stop_writes_on_disk_failure(self.read_stored_record(key));
+            self.disk_read_queue.lock().record_progress(self.env.clock.monotonic());
             // The requester may have been canceled.
-            let _ = result_sender.send(self.stop_writes_on_disk_failure(self.read_stored_record(key)));
+            let _ = result_sender.send(stored);
         }
     }
 

@@ -68,6 +68,17 @@ struct LogState {
     has_failed: bool,
 }
 
+impl LogState {
+    /// Passes the open block to the writer, and returns its number.
+    fn queue_open_block(&mut self) -> u64 {
+        let block = Arc::new(self.open_block.finish_and_start_next());
+        self.recent_blocks_bytes += block.memory_bytes();
+        self.recent_blocks.insert(block.number, Arc::clone(&block));
+        self.blocks_to_write.push_back(Arc::clone(&block));
+        block.number
+    }
+}
+
 /// A node's replication log, which contains the entries of all its partitions.
 pub(super) struct ReplicationLog {
     state: Mutex<LogState>,
@@ -161,13 +172,15 @@ impl ReplicationLog {
     }
 
     fn close_open_block(&self, log_state: &mut LogState) {
-        if log_state.open_block.is_empty() {
-            return;
+        if !log_state.open_block.is_empty() {
+            log_state.queue_open_block();
         }
-        let block = Arc::new(log_state.open_block.finish_and_start_next());
-        log_state.recent_blocks_bytes += block.memory_bytes();
-        log_state.recent_blocks.insert(block.number, Arc::clone(&block));
-        log_state.blocks_to_write.push_back(block);
+    }
+
+    /// Writes and syncs a block, even if it is empty.
+    pub(super) async fn force_sync(&self) -> Result<(), EngineError> {
+        let block = self.state.lock().queue_open_block();
+        self.wait_until_synced(block).await
     }
 
     /// Applies backpressure by waiting until the size of the unwritten entries is below its limit.

@@ -24,6 +24,7 @@ mod quarantine;
 mod ranges;
 mod released;
 mod snapshot;
+mod unmerged;
 
 pub(super) mod vectors;
 
@@ -83,6 +84,8 @@ pub(super) struct PartitionState {
     /// [`CacheSlot::is_dirty`] set.
     dirty_keys: Vec<Key>,
     dirty_bytes: usize,
+    /// The encoded writes that wait for their records, in the log's order.
+    unmerged_writes: BTreeMap<Key, Vec<Bytes>>,
     changed_field_tracker: ChangedFieldTracker,
     is_checkpoint_running: bool,
     /// Flips when a checkpoint starts. A dirty slot with the other value belongs in `partial_snapshot`.
@@ -144,6 +147,7 @@ impl PartitionState {
             eviction_cursor: None,
             dirty_keys: Vec::new(),
             dirty_bytes: 0,
+            unmerged_writes: BTreeMap::new(),
             changed_field_tracker: ChangedFieldTracker::default(),
             is_checkpoint_running: false,
             checkpoint_parity: false,
@@ -228,6 +232,9 @@ impl PartitionState {
                 Some(state) => CacheLookup::Found(state),
                 None => self.classify_missing_record(key),
             };
+        }
+        if self.unmerged_writes.contains_key(key) {
+            return CacheLookup::CacheMiss { evictions_before_disk_read: self.eviction_count() };
         }
         if !self.has_uncached_records() || !self.cold_records.may_contain(key) {
             return self.classify_missing_record(key);

@@ -114,6 +114,7 @@ impl EngineShared {
         mut use_page: impl FnMut(&mut PartitionState, &[(Key, Bytes)], &Option<Key>) + Send,
     ) -> Result<(RecordPage, Option<Key>), EngineError> {
         let cell = self.partition_cell(partition).ok_or_else(|| unknown_partition_error(partition))?;
+        self.complete_postponed_merges(cell).await?;
         loop {
             let (plan, eviction_count_before_read) = {
                 let state = cell.state.lock();

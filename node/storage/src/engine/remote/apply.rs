@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use sojourn_model::session::{Dot, Partition, Session};
 use sojourn_model::validate::replicated::{LocallyAssignedWriteIds, newest_hlc, validate_fragment};
 
@@ -142,16 +142,21 @@ impl EngineShared {
         applied: &mut AppliedEntries,
     ) -> Result<ApplyEntryOutcome, EngineError> {
         let mut loaded = None;
+        let mut may_postpone = false;
         loop {
             match self.with_partition_lock(cell, |state| {
-                self.try_merge_remote_entry(state, &entry, loaded.as_ref())
+                self.try_merge_remote_entry(state, &entry, loaded.as_ref(), may_postpone)
             })? {
                 ApplyEntryOutcome::CacheMiss { evictions_before_disk_read } => {
                     let upcoming = upcoming.iter().take(READ_AHEAD_ENTRIES_MAX);
                     let read_ahead = join_all(upcoming.map(|entry| self.read_record(entry.key)));
                     let load = self.load_record(entry.key, evictions_before_disk_read);
-                    // The reads ahead only fill the cache. An error recurs when its own entry is applied.
-                    loaded = Some(futures::join!(load, read_ahead).0?);
+                    tokio::select! {
+                        biased;
+                        () = self.wait_for_read_stall() => may_postpone = true,
+                        // The reads ahead only fill the cache. An error recurs when its own entry is applied.
+                        (record, _) = join(load, read_ahead) => loaded = Some(record?),
+                    }
                 }
                 ApplyEntryOutcome::DeferredUntilClockCatchesUp { apply_at_ms } => {
                     let is_deferred =
@@ -170,6 +175,7 @@ impl EngineShared {
         partition: &mut PartitionState,
         entry: &LogEntry,
         loaded: Option<&LoadedRecord>,
+        may_postpone: bool,
     ) -> Result<ApplyEntryOutcome, EngineError> {
         let dot = entry.dot();
         // An entry of a retired origin is either a late duplicate, or comes from a node that started from an
@@ -213,6 +219,12 @@ impl EngineShared {
             return self.append_and_apply_entry(partition, entry, hlc, apply);
         }
         let change = match self.compute_merge(partition, entry.key, fragment, loaded, now_ms) {
+            Ok(MergeOutcome::CacheMiss { .. }) if may_postpone => {
+                return self.append_and_apply_entry(partition, entry, hlc, |partition| {
+                    partition.add_unmerged_write(entry.key, &entry.fragment);
+                    self.checkpoint_request_notify.notify_one();
+                });
+            }
             Ok(MergeOutcome::CacheMiss { evictions_before_disk_read }) => {
                 return Ok(ApplyEntryOutcome::CacheMiss { evictions_before_disk_read });
             }

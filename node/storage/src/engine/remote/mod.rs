@@ -10,6 +10,7 @@ pub(super) mod deferred;
 pub(super) mod displaced;
 mod gaps;
 pub(super) mod merge;
+mod postponed;
 mod states;
 
 pub use apply::{AppliedEntries, RejectedEntry};

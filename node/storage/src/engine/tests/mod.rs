@@ -12,6 +12,7 @@ mod idle;
 mod local;
 mod log_feed;
 mod memory;
+mod postponed;
 mod purge;
 mod rebuild;
 mod redating;
