@@ -10,6 +10,10 @@ use sojourn_node::store::{Batch, KeyValuePair, Store, StoreError, Tree};
 
 use crate::internal::plan::LatencyRange;
 
+/// A longer delay is a stall, which ends with its fault.
+const UNINTERRUPTED_DELAY_MAX: Duration = Duration::from_secs(1);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
 /// The latency model of a simulated disk.
 pub(crate) struct DiskLatencyModel {
     base_latency: LatencyRange,
@@ -38,6 +42,21 @@ impl DiskLatencyModel {
     /// Returns the number of operations that were delayed since the extra latency was set.
     pub(crate) fn delayed_operation_count(&self) -> u64 {
         self.delayed_operation_count.load(Ordering::Relaxed)
+    }
+
+    pub(super) async fn delay_operation(&self, latency: Duration) {
+        let is_faulty = || self.extra_latency_ms.load(Ordering::Relaxed) > 0;
+        if latency > UNINTERRUPTED_DELAY_MAX && is_faulty() {
+            let recovery = async {
+                while is_faulty() {
+                    tokio::time::sleep(STALL_CHECK_INTERVAL).await;
+                }
+            };
+            let _ = tokio::time::timeout(latency, recovery).await;
+        } else if latency >= Duration::from_millis(1) {
+            // Shorter latencies are skipped, because tokio's timers have a resolution of one millisecond.
+            tokio::time::sleep(latency).await;
+        }
     }
 
     pub(super) fn sample_latency(&self) -> Duration {

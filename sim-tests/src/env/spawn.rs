@@ -4,7 +4,6 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use sojourn_node::env::Spawn;
 
@@ -26,13 +25,11 @@ impl Spawn for SimTaskSpawner {
 
     fn blocking(&self, work: Box<dyn FnOnce() + Send>) {
         let wait = self.disk_latency.sample_latency();
+        let disk = self.disk_latency.clone();
         self.spawn(
             "disk",
             Box::pin(async move {
-                // Skip shorter latencies, because tokio's timers have a resolution of one millisecond.
-                if wait >= Duration::from_millis(1) {
-                    tokio::time::sleep(wait).await;
-                }
+                disk.delay_operation(wait).await;
                 work();
             }),
         );
