@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use sojourn_model::internal::is_older_than_retention;
-use sojourn_model::session::Session;
+use sojourn_model::session::{DecodeError, Session};
 
 use super::withheld::withhold;
+use crate::engine::disk::corrupt_record_error;
 use crate::engine::error::EngineError;
 use crate::engine::log::{LogEntry, read_block};
 use crate::engine::partition::{CacheLookup, LoadedRecord, PartitionState};
@@ -105,10 +106,12 @@ impl EngineShared {
                 Ok(
                     MergeOutcome::Unchanged | MergeOutcome::RetentionExpired | MergeOutcome::CacheMiss { .. },
                 ) => Ok(()),
-                Err(error) => {
+                // Only a postponed write is logged before its merge, and only a limit can reject it after its validation.
+                Err(error @ DecodeError::TooLarge { .. }) => {
                     self.reject_logged_write(entry.key, &error);
                     Ok(())
                 }
+                Err(error) => Err(corrupt_record_error(error)),
             }
         })
     }
