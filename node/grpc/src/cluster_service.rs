@@ -164,9 +164,8 @@ impl ClusterService for ClusterServiceImpl {
         let engine_stats = handler.coordinator.engine.stats();
         let key = membership.keys.get(&handler.coordinator.router.local_replica());
         let digests = if include_digests { self.partition_digests(&membership) } else { Vec::new() };
-        // If the Raft log cannot be read from disk, report zeros instead of failing the request.
-        let raft_log_end = handler.unless_disk_stalls(self.membership_handle.last_log_term_and_index()).await;
-        let (raft_log_term, raft_log_index) = raft_log_end.and_then(Result::ok).unwrap_or_default();
+        let (raft_log_term, raft_log_index) =
+            self.membership_handle.last_log_term_and_index().await.unwrap_or_default();
         let disk = handler.disk_usage(&self.disk_store).await;
         let live_sessions = handler.live_session_count().await;
         // Readiness comes after all waits, so that a slow disk cannot make it outdated.

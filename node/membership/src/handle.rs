@@ -111,9 +111,9 @@ impl MembershipHandle {
     /// Returns the term and index of the last entry in this node's Raft log, or `(0, 0)` if there is none.
     ///
     /// # Errors
-    /// Fails if the disk read fails.
+    /// Never fails, and never waits for the disk.
     pub async fn last_log_term_and_index(&self) -> Result<(u64, u64), MembershipError> {
-        self.membership_core.log_store.last_term_and_index().await
+        Ok(self.membership_core.log_store.last_term_and_index())
     }
 
     /// Starts looking for a peer whose connection was lost, in case its address has changed. This node keeps

@@ -1,13 +1,15 @@
 //! Stores the Raft log and vote in the node's store.
 //!
-//! Every write is synced before it is reported to Raft, as Raft's safety requires. Nothing is cached, because
+//! Every write is synced before it is reported to Raft, as Raft's safety requires. No entry is cached, because
 //! the log is short (see `snapshot_entries`) and membership changes are rare.
 
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
 
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{AnyError, LogState, OptionalSend, RaftLogReader, Vote};
+use parking_lot::Mutex;
 use sojourn_storage::store::keys::{KeyRange, RaftKey, StoreKey};
 use sojourn_storage::store::{Batch, Store, StoreError, Tree};
 
@@ -18,18 +20,24 @@ use super::raft_types::{Entry, LogId, StorageError, StorageIoError, TypeConfig};
 #[derive(Clone)]
 pub(super) struct RaftLogStore {
     disk: MembershipStore,
+    /// A majority recovery compares this between survivors, so it must be known while the disk stalls. Raft reads the log's
+    /// state when it starts, and is the only writer.
+    last_log_id: Arc<Mutex<Option<LogId>>>,
 }
 
 impl RaftLogStore {
     pub(super) fn new(disk: MembershipStore) -> Self {
-        Self { disk }
+        Self { disk, last_log_id: Arc::default() }
     }
 
     /// Returns the term and index of the last log entry, or `(0, 0)` if there is none.
-    pub(super) async fn last_term_and_index(&self) -> Result<(u64, u64), MembershipError> {
-        let state = self.clone().get_log_state().await;
-        let state = state.map_err(|error| MembershipError::Stopped { detail: error.to_string() })?;
-        Ok(state.last_log_id.map_or((0, 0), |last| (last.leader_id.term, last.index)))
+    pub(super) fn last_term_and_index(&self) -> (u64, u64) {
+        self.last_log_id.lock().map_or((0, 0), |last| (last.leader_id.term, last.index))
+    }
+
+    fn record_log_extension(&self, log_id: Option<LogId>) {
+        let mut last_log_id = self.last_log_id.lock();
+        *last_log_id = log_id.max(*last_log_id);
     }
 
     /// Makes a node that was the leader win a new election before it leads again.
@@ -117,7 +125,9 @@ impl RaftLogStorage<TypeConfig> for RaftLogStore {
             let last_log_id = last.map(|entry| entry.log_id).or(purged);
             Ok(LogState { last_purged_log_id: purged, last_log_id })
         });
-        read.await.map_err(|error| StorageIoError::read_logs(AnyError::new(&error)).into())
+        let state = read.await.map_err(|error| StorageIoError::read_logs(AnyError::new(&error)))?;
+        *self.last_log_id.lock() = state.last_log_id;
+        Ok(state)
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -144,23 +154,31 @@ impl RaftLogStorage<TypeConfig> for RaftLogStore {
         let mut batch = Batch::default();
         let to_storage_error =
             |error: StoreError| StorageError::from(StorageIoError::write_logs(AnyError::new(&error)));
+        let mut last_log_id = None;
         for entry in entries {
+            last_log_id = Some(entry.log_id);
             disk::put_raft_value(&mut batch, RaftKey::Log(entry.log_id.index), &entry)
                 .map_err(to_storage_error)?;
         }
         self.disk.write_and_sync(batch).await.map_err(to_storage_error)?;
+        self.record_log_extension(last_log_id);
         callback.log_io_completed(Ok(()));
         Ok(())
     }
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
         let removed = self.remove_log_entries(key_range_for_log_from_index(log_id.index), None).await;
-        removed.map_err(|error| StorageIoError::write_logs(AnyError::new(&error)).into())
+        removed.map_err(|error| StorageIoError::write_logs(AnyError::new(&error)))?;
+        // Only the disk knows the term of the entry that is now last.
+        self.get_log_state().await.map(drop)
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
         let range = RaftKey::log_range(0, log_id.index.saturating_add(1));
         let removed = self.remove_log_entries(range, Some(log_id)).await;
-        removed.map_err(|error| StorageIoError::write_logs(AnyError::new(&error)).into())
+        removed.map_err(|error| StorageIoError::write_logs(AnyError::new(&error)))?;
+        // A snapshot from the leader can end beyond the log.
+        self.record_log_extension(Some(log_id));
+        Ok(())
     }
 }

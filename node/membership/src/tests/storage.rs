@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
+use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::testing::{StoreBuilder, Suite};
 use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader};
 use sojourn_storage::store::keys::RaftKey;
@@ -8,6 +9,7 @@ use sojourn_storage::store::{Batch, SimDisk, Store, StoreError, Tree};
 
 use super::cluster::start_cluster;
 use super::harness::test_environment;
+use crate::MembershipChange;
 use crate::disk::{self, MembershipStore};
 use crate::log_store::RaftLogStore;
 use crate::raft_types::{Entry, LogId, StorageError, TypeConfig};
@@ -73,14 +75,37 @@ async fn reports_disk_failure_from_any_store_operation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failed_log_end_read_reports_disk_failure() {
+async fn log_end_is_known_without_the_disk() {
     let machines = start_cluster(1, 1).await;
     let members = machines[0].membership();
-    members.last_log_term_and_index().await.unwrap();
-    assert!(members.wait_for_disk_error().now_or_never().is_none());
+    let set_weight = |weight| {
+        let address = members.current_membership().nodes[&members.replica_id()].address.clone();
+        MembershipChange::SetAddress { replica: members.replica_id(), address, weight }
+    };
+    members.propose(&set_weight(7)).await.unwrap();
     machines[0].disk.set_failing(true);
-    members.last_log_term_and_index().await.unwrap_err();
+    let reported = members.last_log_term_and_index().await.unwrap();
+    assert!(members.wait_for_disk_error().now_or_never().is_none());
+    members.propose(&set_weight(8)).await.unwrap_err();
     assert!(members.wait_for_disk_error().now_or_never().is_some());
+    machines[0].disk.set_failing(false);
+    let disk = MembershipStore::new(Arc::new(machines[0].disk.open()), test_environment(1).spawn);
+    let stored = RaftLogStore::new(disk).get_log_state().await.unwrap().last_log_id.unwrap();
+    assert_eq!(reported, (stored.leader_id.term, stored.index));
+}
+
+#[tokio::test]
+async fn log_end_follows_truncation_and_snapshots() {
+    let disk = MembershipStore::new(Arc::new(SimDisk::new().open()), test_environment(1).spawn);
+    let log_id = |term, index| LogId::new(CommittedLeaderId::new(term, 1), index);
+    let mut log = RaftLogStore::new(disk);
+    let entries = [log_id(1, 0), log_id(2, 1)].map(|log_id| Entry { log_id, payload: EntryPayload::Blank });
+    log.blocking_append(entries).await.unwrap();
+    assert_eq!(log.last_term_and_index(), (2, 1));
+    log.truncate(log_id(2, 1)).await.unwrap();
+    assert_eq!(log.last_term_and_index(), (1, 0));
+    log.purge(log_id(3, 9)).await.unwrap();
+    assert_eq!(log.last_term_and_index(), (3, 9));
 }
 
 #[test]
