@@ -17,8 +17,9 @@ use tokio::sync::watch;
 
 use super::clock::NodeClock;
 use super::environment::build_environment;
-use super::tasks::{DiskLatencyModel, TaskGroup};
+use super::tasks::TaskGroup;
 use super::{SimulatedWorld, derive_seed};
+use crate::env::DiskLatencyModel;
 use crate::internal::plan::NodeId;
 use crate::internal::record::{DiskLoss, NodeState, RunEvent};
 
@@ -170,7 +171,6 @@ impl SimulatedWorld {
             self.plan.shape.fsync_latency,
             derive_seed(&self.plan, &format!("disk {id}")),
         );
-        let disk_latency = Arc::new(disk_latency);
         let region_name =
             self.plan.shape.regions.get(region_index).map(|region_index| region_index.name.clone());
         self.network.node_regions.push(region_index);

@@ -3,60 +3,17 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
 use parking_lot::Mutex;
-use sojourn_node::env::{Rng, SeedableRng, Spawn, StdRng};
+use sojourn_node::env::Spawn;
 use tokio::task::AbortHandle;
 
-use crate::internal::plan::LatencyRange;
+use crate::env::DiskLatencyModel;
 
 /// The number of task handles at which a `TaskGroup` starts to discard the handles of finished tasks.
 const TASK_HANDLE_COUNT_BEFORE_CLEANUP: usize = 64;
-
-/// The latency model of a node's disk.
-pub(super) struct DiskLatencyModel {
-    base_latency: LatencyRange,
-    extra_latency_ms: AtomicU64,
-    was_any_operation_delayed: AtomicBool,
-    rng: Mutex<StdRng>,
-}
-
-impl DiskLatencyModel {
-    pub(super) fn new(base_latency: LatencyRange, seed: u64) -> Self {
-        let extra_latency_ms = AtomicU64::new(0);
-        let was_any_operation_delayed = AtomicBool::new(false);
-        Self {
-            base_latency,
-            extra_latency_ms,
-            was_any_operation_delayed,
-            rng: Mutex::new(StdRng::seed_from_u64(seed)),
-        }
-    }
-
-    /// Adds `extra_ms` milliseconds to every later disk operation.
-    pub(super) fn set_extra_latency_ms(&self, extra_ms: u64) {
-        self.extra_latency_ms.store(extra_ms, Ordering::Relaxed);
-        self.was_any_operation_delayed.store(false, Ordering::Relaxed);
-    }
-
-    /// Returns whether any disk operation was delayed since the extra latency was set.
-    pub(super) fn was_any_operation_delayed(&self) -> bool {
-        self.was_any_operation_delayed.load(Ordering::Relaxed)
-    }
-
-    fn sample_latency(&self) -> Duration {
-        let us =
-            self.rng.lock().random_range(self.base_latency.latency_us_min..=self.base_latency.latency_us_max);
-        let extra_ms = self.extra_latency_ms.load(Ordering::Relaxed);
-        if extra_ms > 0 {
-            self.was_any_operation_delayed.store(true, Ordering::Relaxed);
-        }
-        Duration::from_micros(us) + Duration::from_millis(extra_ms)
-    }
-}
 
 #[derive(Default)]
 struct TaskGroupState {
@@ -115,8 +72,9 @@ impl Spawn for TaskGroup {
 
     fn blocking(&self, work: Box<dyn FnOnce() + Send>) {
         let delay = self.disk_latency.sample_latency();
+        let disk = self.disk_latency.clone();
         self.spawn_task(Box::pin(async move {
-            tokio::time::sleep(delay).await;
+            disk.delay_operation(delay).await;
             work();
         }));
     }

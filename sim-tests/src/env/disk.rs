@@ -44,7 +44,7 @@ impl DiskLatencyModel {
         self.delayed_operation_count.load(Ordering::Relaxed)
     }
 
-    pub(super) async fn delay_operation(&self, latency: Duration) {
+    pub(crate) async fn delay_operation(&self, latency: Duration) {
         let is_faulty = || self.extra_latency_ms.load(Ordering::Relaxed) > 0;
         if latency > UNINTERRUPTED_DELAY_MAX && is_faulty() {
             let recovery = async {
@@ -53,13 +53,12 @@ impl DiskLatencyModel {
                 }
             };
             let _ = tokio::time::timeout(latency, recovery).await;
-        } else if latency >= Duration::from_millis(1) {
-            // Shorter latencies are skipped, because tokio's timers have a resolution of one millisecond.
+        } else {
             tokio::time::sleep(latency).await;
         }
     }
 
-    pub(super) fn sample_latency(&self) -> Duration {
+    pub(crate) fn sample_latency(&self) -> Duration {
         let extra_ms = self.extra_latency_ms.load(Ordering::Relaxed);
         if extra_ms > 0 {
             self.delayed_operation_count.fetch_add(1, Ordering::Relaxed);

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use sojourn_node::env::Spawn;
 
@@ -29,7 +30,10 @@ impl Spawn for SimTaskSpawner {
         self.spawn(
             "disk",
             Box::pin(async move {
-                disk.delay_operation(wait).await;
+                // Skip shorter latencies, because tokio's timers have a resolution of one millisecond.
+                if wait >= Duration::from_millis(1) {
+                    disk.delay_operation(wait).await;
+                }
                 work();
             }),
         );

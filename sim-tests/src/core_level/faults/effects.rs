@@ -56,7 +56,7 @@ impl SimulatedWorld {
             ExpectedEffect::CorruptionDetected(_) => {
                 engine.is_some_and(|engine| engine.stats().corrupt_records > 0)
             }
-            ExpectedEffect::DiskOperationDelayed(_) => machine.disk_latency.was_any_operation_delayed(),
+            ExpectedEffect::DiskOperationDelayed(_) => machine.disk_latency.delayed_operation_count() > 0,
             ExpectedEffect::NodeReady(_) => machine.state == NodeState::Up,
             ExpectedEffect::NodeFenced(_) => matches!(machine.state, NodeState::Exited | NodeState::Removed),
         }
