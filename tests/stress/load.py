@@ -88,7 +88,7 @@ class Load:
         mix: Mapping[str, int] = SITE,
         logouts: bool = False,
     ) -> Result:
-        """Without a rate, each worker sends requests back to back."""
+        """Without a rate, each worker sends requests back to back. Without workers, any number are in flight."""
         phase = {"Rate": rate, "Seconds": seconds, "Workers": workers, "Mix": mix, "Logouts": logouts}
         printed = json.loads(exchange_line(self.process, json.dumps(phase), seconds + DEADLINE_S))
         self.logged_out += printed["LoggedOut"]

@@ -9,6 +9,7 @@ from tests.stress.health import staying_healthy
 from tests.stress.load import Load
 from tests.stress.regions import CONNECTIONS, REGION_CORES, limit_cpu, start_control, start_region
 from tests.support.cluster import Cluster
+from tests.support.polling import wait_until
 
 RECOVERY_S = 5
 STYLES = pytest.mark.parametrize("is_pipelined", [False, True], ids=["pooled", "pipelined"])
@@ -21,7 +22,8 @@ def seconds(pytestconfig):
 
 def overload(load, seconds, capacity, *, is_unlimited=False):
     """A Redis or gRPC pipeline has no limit on the requests in flight."""
-    result = load.run(seconds, 3 * capacity, workers=round(7 * capacity) if is_unlimited else CONNECTIONS, logouts=True)
+    result = load.run(seconds, 3 * capacity, workers=0 if is_unlimited else CONNECTIONS, logouts=True)
+    assert not is_unlimited or result.outcomes["any unsent"] < 0.05 * result.outcomes.total(), "the generator lags"
     print(f"capacity {capacity:,.0f} per second, goodput under overload {result.goodput / capacity:.0%}")
     # The client's last requests have already had two seconds to time out.
     load.run(RECOVERY_S - 2, capacity / 3, workers=CONNECTIONS // 3)
@@ -60,10 +62,15 @@ def test_node_joins_an_overloaded_region(binaries, tmp_path, seconds):
         load.log_in(10_000)
         limit_cpu(cluster, cluster.nodes, REGION_CORES)
         capacity = load.measure_capacity()
-        with staying_healthy(cluster.nodes):
+        # If two nodes dial each other simultaneously, they close one of the links.
+        with staying_healthy(cluster.nodes, may_relink=True), ThreadPoolExecutor() as threads:
+            overloading = threads.submit(overload, load, seconds, capacity)
+            wait_until("the overload has begun", lambda: cluster.nodes[0].metric("sojourn_redis_connections") > 900)
             newcomer.start(binaries)
             limit_cpu(cluster, [newcomer], REGION_CORES / 3)
-            results = overload(load, seconds, capacity)
+            newcomer.wait_until_ready()
+            with staying_healthy([*cluster.nodes, newcomer]):
+                results = overloading.result()
         cluster.nodes.append(newcomer)
         cluster.settle()
         check(cluster, load, capacity, *results)

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"sync"
 	"time"
 )
 
@@ -15,11 +16,6 @@ const (
 	sharedConnectionsPerNode = 8
 	pipelinedRequestsMax     = 1 << 16
 )
-
-type response struct {
-	session string
-	err     error
-}
 
 func randomID() string {
 	return fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64())
@@ -37,12 +33,23 @@ func shared(target Target, open func(address string) client) func(int) client {
 	return func(index int) client { return clients[index%len(clients)] }
 }
 
+// blocking runs each request in its own goroutine.
+func blocking(send func(request) (string, error)) client {
+	return func(r request, done func(string, error)) {
+		go func() { done(send(r)) }()
+	}
+}
+
 // pooled gives each worker its own connection, which it replaces after a timeout.
 func pooled(target Target, encode func(request) []byte, decode func(*bufio.Reader, request) (string, error)) func(int) client {
 	return func(index int) client {
 		var connection net.Conn
 		var reader *bufio.Reader
-		return func(r request) (session string, err error) {
+		// The next phase can begin before a request has noticed its timeout.
+		var mutex sync.Mutex
+		return blocking(func(r request) (session string, err error) {
+			mutex.Lock()
+			defer mutex.Unlock()
 			if connection == nil {
 				if connection, err = net.DialTimeout("tcp", target.address(index), time.Until(r.deadline)); err != nil {
 					return "", err
@@ -58,37 +65,50 @@ func pooled(target Target, encode func(request) []byte, decode func(*bufio.Reade
 				connection = nil
 			}
 			return session, err
-		}
+		})
 	}
 }
 
 type queuedRequest struct {
 	request
-	responses chan response
+	done func(string, error)
 }
 
 // pipelined passes batches of requests to send. Those that time out before that are never sent.
+//
+// With a goroutine and a timer for each request, the generator would be slower than the nodes that it must overload.
 func pipelined(send func([]queuedRequest)) client {
-	queue := make(chan queuedRequest, 4096)
+	var mutex sync.Mutex
+	var queue []queuedRequest
+	arrived := sync.NewCond(&mutex)
 	go func() {
 		for {
-			var batch []queuedRequest
-			for len(batch) == 0 || len(queue) > 0 && len(batch) < 256 {
-				if next := <-queue; time.Now().Before(next.deadline) {
-					batch = append(batch, next)
+			mutex.Lock()
+			for len(queue) == 0 {
+				arrived.Wait()
+			}
+			count := min(len(queue), 256)
+			next := queue[:count]
+			queue = queue[count:]
+			mutex.Unlock()
+			batch := next[:0]
+			now := time.Now()
+			for _, queued := range next {
+				if now.Before(queued.deadline) {
+					batch = append(batch, queued)
+				} else {
+					queued.done("", os.ErrDeadlineExceeded)
 				}
 			}
-			send(batch)
+			if len(batch) > 0 {
+				send(batch)
+			}
 		}
 	}()
-	return func(r request) (string, error) {
-		responses := make(chan response, 1)
-		queue <- queuedRequest{r, responses}
-		select {
-		case response := <-responses:
-			return response.session, response.err
-		case <-time.After(time.Until(r.deadline)):
-			return "", os.ErrDeadlineExceeded
-		}
+	return func(r request, done func(string, error)) {
+		mutex.Lock()
+		defer mutex.Unlock()
+		queue = append(queue, queuedRequest{r, done})
+		arrived.Signal()
 	}
 }

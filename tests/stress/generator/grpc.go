@@ -9,6 +9,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"iter"
 	"net/http"
 	"os"
 	"regexp"
@@ -43,7 +44,7 @@ func grpcClients(target Target) func(int) client {
 		if target.Pipelined {
 			return openPipeline(transport, address, encode)
 		}
-		return func(r request) (string, error) {
+		return blocking(func(r request) (string, error) {
 			ctx, cancel := context.WithDeadline(context.Background(), r.deadline)
 			defer cancel()
 			post := newCall(ctx, address, methods[r.operation], bytes.NewReader(frame(encode(r))))
@@ -61,8 +62,8 @@ func grpcClients(target Target) func(int) client {
 				details, _ := base64.RawStdEncoding.DecodeString(response.Header.Get("Grpc-Status-Details-Bin"))
 				return "", rejection(reasonPattern.Find(details))
 			}
-			return string(bytes.Join(decode(body[5:])[1], nil)), nil
-		}
+			return string(find(body[5:], 1)), nil
+		})
 	})
 }
 
@@ -79,17 +80,14 @@ func openPipeline(transport *http.Transport, address string, encode func(request
 			message := make([]byte, binary.BigEndian.Uint32(prefix[1:]))
 			_, err = io.ReadFull(stream.Body, message)
 			check(err)
-			for _, encoded := range decode(message)[1] {
-				reply := decode(encoded)
-				var result response
-				if reply[8] != nil {
-					result.err = rejection(decode(reply[8][0])[3][0])
-				} else if reply[2] != nil {
-					result.session = string(decode(reply[2][0])[1][0])
+			for encoded := range fields(message, 1) {
+				id, _ := binary.Uvarint(find(encoded, 1))
+				done, _ := waiting.LoadAndDelete(int(id))
+				var err error
+				if failure := find(encoded, 8); failure != nil {
+					err = rejection(find(failure, 3))
 				}
-				id, _ := binary.Uvarint(reply[1][0])
-				responses, _ := waiting.LoadAndDelete(int(id))
-				responses.(chan response) <- result
+				done.(func(string, error))(string(find(encoded, 2, 1)), err)
 			}
 		}
 	}()
@@ -98,7 +96,7 @@ func openPipeline(transport *http.Transport, address string, encode func(request
 		var calls []byte
 		for _, queued := range batch {
 			id++
-			waiting.Store(id, queued.responses)
+			waiting.Store(id, queued.done)
 			call := field(callFields[methods[queued.operation]], encode(queued.request))
 			calls = append(calls, field(1, number(1, id), number(2, queued.remainingMillis()), call)...)
 		}
@@ -137,17 +135,30 @@ func field(tag int, parts ...[]byte) []byte {
 	return append(binary.AppendUvarint([]byte{byte(tag<<3 | 2)}, uint64(len(content))), content...)
 }
 
-// decode returns the encoded values of each field. These messages have no fixed-width fields.
-func decode(message []byte) map[int][][]byte {
-	fields := map[int][][]byte{}
-	for len(message) > 0 {
-		key, start := binary.Uvarint(message)
-		value, length := binary.Uvarint(message[start:])
-		if key&7 == 2 {
-			start, length = start+length, int(value)
+// fields yields the encoded values of one field. These messages have no fixed-width fields.
+func fields(message []byte, tag int) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		for len(message) > 0 {
+			key, start := binary.Uvarint(message)
+			value, length := binary.Uvarint(message[start:])
+			if key&7 == 2 {
+				start, length = start+length, int(value)
+			}
+			if int(key>>3) == tag && !yield(message[start:start+length]) {
+				return
+			}
+			message = message[start+length:]
 		}
-		fields[int(key>>3)] = append(fields[int(key>>3)], message[start:start+length])
-		message = message[start+length:]
 	}
-	return fields
+}
+
+// find returns the first value at a path of nested fields, or nil.
+func find(message []byte, path ...int) []byte {
+	if len(path) == 0 {
+		return message
+	}
+	for value := range fields(message, path[0]) {
+		return find(value, path[1:]...)
+	}
+	return nil
 }

@@ -52,7 +52,7 @@ func httpClients(target Target) func(int) client {
 	return shared(target, func(address string) client {
 		transport := &http.Transport{Protocols: new(http.Protocols), MaxConnsPerHost: 1}
 		transport.Protocols.SetUnencryptedHTTP2(true)
-		return func(r request) (string, error) {
+		return blocking(func(r request) (string, error) {
 			ctx, cancel := context.WithDeadline(context.Background(), r.deadline)
 			defer cancel()
 			post, err := http.NewRequestWithContext(ctx, "POST", "http://"+address+servicePath+methods[r.operation], strings.NewReader(body(r)))
@@ -61,7 +61,7 @@ func httpClients(target Target) func(int) client {
 			post.Header.Set("Content-Type", "application/json")
 			post.Header.Set("Connect-Timeout-Ms", strconv.Itoa(r.remainingMillis()))
 			return decodeJSON(transport.RoundTrip(post))
-		}
+		})
 	})
 }
 

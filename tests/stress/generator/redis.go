@@ -41,8 +41,7 @@ func redisClients(target Target) func(int) client {
 		go func() {
 			reader := bufio.NewReader(connection)
 			for queued := range sent {
-				session, err := readReply(reader, queued.request)
-				queued.responses <- response{session, err}
+				queued.done(readReply(reader, queued.request))
 			}
 		}()
 		return pipelined(func(batch []queuedRequest) {
