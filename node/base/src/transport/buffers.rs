@@ -188,6 +188,13 @@ impl ConnectionMemoryAccount {
         self.0.used_bytes.load(Ordering::Relaxed)
     }
 
+    /// Unstable. Returns whether all clients together use so little of the budget that optional buffers may grow.
+    #[doc(hidden)]
+    pub fn has_spare_memory(&self) -> bool {
+        let budget = &self.0.budget;
+        budget.usage_ledger.lock().bytes_charged_to_shared_budget < budget.total_bytes_max / 4
+    }
+
     /// Returns the token that is canceled when this connection must close because it uses too much buffer
     /// memory.
     pub fn close_connection_token(&self) -> &CancellationToken {

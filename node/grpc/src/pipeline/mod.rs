@@ -41,6 +41,9 @@ pub(super) use service::PipelinedSessionServer;
 /// requests, such as a logout, waits behind clients with many.
 const TURN_DURATION: Duration = Duration::from_micros(200);
 
+/// Decoding this much takes about a millisecond.
+const READ_BYTES_PER_TURN_MAX: usize = 256 << 10;
+
 /// How long finished responses may wait for more responses while the stream has requests queued.
 const RESPONSE_BATCHING_TIME_MAX: Duration = Duration::from_millis(5);
 
@@ -174,18 +177,33 @@ where
     /// Queues the messages that have arrived, as far as the queue has room.
     fn read_requests(&mut self, cx: &mut Context<'_>, now: Duration) -> Result<(), Status> {
         // Another node's messages have no memory meter to limit them, so they are read one at a time.
-        let requests_max =
-            self.memory_meter.as_ref().map_or(1, |_| self.handler.pipeline_size_and_request_limits().1);
-        while self.unstarted_requests.has_room(requests_max)
-            && let Some(requests) = &mut self.request_stream
-        {
+        let meter = self.memory_meter.as_deref();
+        let requests_max = meter.map_or(1, |_| self.handler.pipeline_size_and_request_limits().1);
+        let has_spare_memory = || meter.is_some_and(|meter| meter.account().has_spare_memory());
+        let mut read_bytes = 0;
+        while let Some(requests) = &mut self.request_stream {
+            if !self.unstarted_requests.has_room(requests_max, has_spare_memory) {
+                // Another node has admitted its requests, and sends only those whose clients still wait.
+                if meter.is_some() {
+                    self.unstarted_requests.record_full(now);
+                }
+                break;
+            }
+            if read_bytes >= READ_BYTES_PER_TURN_MAX {
+                cx.waker().wake_by_ref();
+                break;
+            }
             match requests.poll_next_unpin(cx) {
                 Poll::Ready(Some(message)) => {
-                    self.unstarted_requests.push(message?.calls, now, self.memory_meter.as_deref());
+                    read_bytes += meter.map_or(0, StreamMemoryTracker::last_message_bytes);
+                    self.unstarted_requests.push(message?.calls, now, meter);
                     self.shutdown_listener.reset_idle_timer();
                 }
                 Poll::Ready(None) => self.request_stream = None,
-                Poll::Pending => break,
+                Poll::Pending => {
+                    self.unstarted_requests.record_drained();
+                    break;
+                }
             }
         }
         Ok(())
