@@ -96,18 +96,26 @@ impl AdmissionGate {
         if self.try_enter() {
             return Ok(());
         }
-        self.enqueue(lane, Some(timeout.map_or(WAIT_DEFAULT, |timeout| WAIT_MAX.min(timeout / 4 * 3)))).await
+        let quarters = |count| timeout.map_or(WAIT_DEFAULT, |timeout| WAIT_MAX.min(timeout / 4 * count));
+        self.enqueue_with_limits(lane, quarters(2), quarters(3)).await
     }
 
     /// Queues a request after [`Self::try_enter`] has failed. Even a hopeless one waits, because a quick rejection would
     /// only make its connection send the next.
     pub fn enqueue(self: &Arc<Self>, lane: Lane, wait_max: Option<Duration>) -> Turn {
+        let wait_max = wait_max.unwrap_or(Duration::MAX);
+        self.enqueue_with_limits(lane, wait_max, wait_max)
+    }
+
+    fn enqueue_with_limits(self: &Arc<Self>, lane: Lane, stale_after: Duration, wait_max: Duration) -> Turn {
         let (request, turn) = oneshot::channel();
         let since = self.env.clock.monotonic();
-        let deadline = wait_max.filter(|_| lane != Lane::Urgent).map_or(Duration::MAX, |wait| since + wait);
+        let after = |wait| if lane == Lane::Urgent { Duration::MAX } else { since.saturating_add(wait) };
         let mut state = self.state.lock();
         self.free_turns.store(0, Ordering::Relaxed);
-        state.queues.push(lane, Waiting { request, since, deadline });
+        state
+            .queues
+            .push(lane, Waiting { request, since, stale_at: after(stale_after), deadline: after(wait_max) });
         if !std::mem::replace(&mut state.is_dispatching, true) {
             self.env.spawn.spawn("admission.gate", Box::pin(self.clone().dispatch(since)));
         }

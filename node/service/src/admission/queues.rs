@@ -45,32 +45,53 @@ impl Lane {
 pub(super) struct Waiting<T> {
     pub(super) request: T,
     pub(super) since: Duration,
+    /// From then on, the request might time out while it runs.
+    pub(super) stale_at: Duration,
     pub(super) deadline: Duration,
 }
 
+/// Serving every request just before its deadline would waste much of the work. Stale requests therefore give way to the
+/// others. They still wait, because a rejection costs CPU time and makes the connection send its next request.
+struct LaneQueue<T> {
+    fresh: VecDeque<Waiting<T>>,
+    stale: VecDeque<Waiting<T>>,
+}
+
+impl<T> LaneQueue<T> {
+    fn oldest(&self) -> Option<&Waiting<T>> {
+        self.stale.front().or(self.fresh.front())
+    }
+
+    fn pop_late(&mut self, now: Duration) -> Option<Waiting<T>> {
+        let stale_count = self.fresh.iter().take_while(|waiting| waiting.stale_at <= now).count();
+        self.stale.extend(self.fresh.drain(..stale_count));
+        self.stale.front().filter(|oldest| oldest.deadline <= now)?;
+        self.stale.pop_front()
+    }
+}
+
 pub(super) struct Queues<T> {
-    lanes: [VecDeque<Waiting<T>>; TURNS_PER_CYCLE.len()],
+    lanes: [LaneQueue<T>; TURNS_PER_CYCLE.len()],
     turns_left: [u32; TURNS_PER_CYCLE.len()],
 }
 
 impl<T> Queues<T> {
     pub(super) fn new() -> Self {
-        Self { lanes: Default::default(), turns_left: TURNS_PER_CYCLE }
+        let lanes = TURNS_PER_CYCLE.map(|_| LaneQueue { fresh: VecDeque::new(), stale: VecDeque::new() });
+        Self { lanes, turns_left: TURNS_PER_CYCLE }
     }
 
     pub(super) fn push(&mut self, lane: Lane, waiting: Waiting<T>) {
-        self.lanes[lane as usize].push_back(waiting);
+        self.lanes[lane as usize].fresh.push_back(waiting);
     }
 
     pub(super) fn oldest_arrival(&self) -> Option<Duration> {
-        self.lanes.iter().filter_map(|lane| Some(lane.front()?.since)).min()
+        self.lanes.iter().filter_map(|lane| Some(lane.oldest()?.since)).min()
     }
 
-    /// Removes a request that is first in its lane, and past its deadline.
+    /// Sets stale requests aside. Removes one that is the oldest in its lane, and past its deadline.
     pub(super) fn pop_late(&mut self, now: Duration) -> Option<T> {
-        let lane =
-            self.lanes.iter_mut().find(|lane| lane.front().is_some_and(|first| first.deadline <= now))?;
-        Some(lane.pop_front()?.request)
+        Some(self.lanes.iter_mut().find_map(|lane| lane.pop_late(now))?.request)
     }
 
     pub(super) fn pop_next(&mut self) -> Option<T> {
@@ -79,11 +100,12 @@ impl<T> Queues<T> {
             self.next_lane()
         })?;
         self.turns_left[index] -= 1;
-        Some(self.lanes[index].pop_front()?.request)
+        let lane = &mut self.lanes[index];
+        Some(lane.fresh.pop_front().or_else(|| lane.stale.pop_back())?.request)
     }
 
     fn next_lane(&self) -> Option<usize> {
-        self.lanes.iter().zip(self.turns_left).position(|(lane, turns)| turns > 0 && !lane.is_empty())
+        self.lanes.iter().zip(self.turns_left).position(|(lane, turns)| turns > 0 && lane.oldest().is_some())
     }
 }
 
@@ -96,10 +118,33 @@ mod tests {
         let lanes = [Lane::Anonymous, Lane::Login, Lane::Existing, Lane::Urgent];
         let mut queues = Queues::new();
         for lane in lanes.repeat(100) {
-            queues.push(lane, Waiting { request: lane, since: Duration::ZERO, deadline: Duration::MAX });
+            let never = Duration::MAX;
+            queues.push(
+                lane,
+                Waiting { request: lane, since: Duration::ZERO, stale_at: never, deadline: never },
+            );
         }
         let order: Vec<Lane> = std::iter::from_fn(|| queues.pop_next()).collect();
         assert_eq!((order[0], order.len()), (Lane::Urgent, 400));
         assert_eq!(lanes.map(|lane| order[..128].iter().filter(|it| **it == lane).count()), [2, 8, 54, 64]);
+    }
+
+    #[test]
+    fn stale_requests_give_way_until_their_deadline() {
+        let seconds = Duration::from_secs;
+        let mut queues = Queues::new();
+        for arrival in 0..6 {
+            let since = seconds(arrival);
+            let waiting = Waiting {
+                request: arrival,
+                since,
+                stale_at: since + seconds(2),
+                deadline: since + seconds(5),
+            };
+            queues.push(Lane::Existing, waiting);
+        }
+        assert_eq!(std::iter::from_fn(|| queues.pop_late(seconds(5))).collect::<Vec<_>>(), [0]);
+        assert_eq!(queues.oldest_arrival(), Some(seconds(1)));
+        assert_eq!(std::iter::from_fn(|| queues.pop_next()).collect::<Vec<_>>(), [4, 5, 3, 2, 1]);
     }
 }
