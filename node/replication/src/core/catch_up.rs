@@ -149,6 +149,7 @@ impl ReplicationCore {
         missing_since: Duration,
     ) {
         let peer_should_relay_to_its_region = self.should_peer_relay(peer, key.0);
+        let is_copying = self.is_copying(peer, key.0);
         let Some(link) = self.peers.get_mut(&peer).and_then(|peer| peer.link.as_mut()) else { return };
         // An existing range keeps its start, so that entries in flight are not sent twice. A later gossip
         // round finds any earlier entries that are still missing.
@@ -158,7 +159,15 @@ impl ReplicationCore {
             peer_should_relay_to_its_region,
             missing_since,
         });
-        range.last_seq = range.last_seq.max(last_seq);
+        if !is_copying {
+            range.last_seq = range.last_seq.max(last_seq);
+        }
+    }
+
+    /// Returns whether `peer` is a neighbor that does not serve the partition yet. New entries then overtake its paced copy.
+    /// Behind it, they would form a backlog that stalls Redis writes as soon as the neighbor starts to serve.
+    pub(super) fn is_copying(&self, peer: ReplicaId, partition: Partition) -> bool {
+        self.topology.is_peer_in_same_region(peer) && !self.topology.serves_reads(peer, partition)
     }
 
     /// Returns whether `peer` must forward the partition's entries to the other replicas in its region. That

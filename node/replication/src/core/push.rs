@@ -76,7 +76,7 @@ impl ReplicationCore {
     ) {
         // Keep a neighbor's entries in order: its acknowledgments count only without gaps, and Redis writes
         // wait for them.
-        let in_order = self.topology.is_peer_in_same_region(to);
+        let in_order = self.topology.is_peer_in_same_region(to) && !self.is_copying(to, partition);
         let urgent_bytes_max = self.bytes_reserved_for_urgent_entries();
         let config = &self.config;
         let Some(peer) = self.peers.get_mut(&to) else { return };

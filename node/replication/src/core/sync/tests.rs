@@ -333,6 +333,27 @@ fn copy_leaves_room_for_client_writes_on_a_slow_neighbors_link() {
     net.run_until("complete", ONE_MINUTE, |net| net.have_all_writes(&[1, 5]));
 }
 
+#[test]
+fn new_writes_overtake_the_copy_and_never_extend_it() {
+    let mut net = cluster_before_layout_change(1);
+    (0..200).for_each(|_| net.write(1, 0, 1_000));
+    net.deliver_all();
+    (1..=7).for_each(|node| net.apply_layout(node, &layout_change()));
+    while bytes_in_flight_to_new_replica(&net) == 0 {
+        if !net.deliver_one() {
+            net.advance_clock(Duration::from_millis(10));
+        }
+    }
+    let copy_bytes = bytes_in_flight_to_new_replica(&net);
+    net.write(1, 0, 1_000);
+    assert!(bytes_in_flight_to_new_replica(&net) > copy_bytes + 1_000);
+    let core = &mut net.nodes.get_mut(&1).unwrap().core;
+    let key = (Partition(0), core.topology.local_origin());
+    core.schedule_catch_up(ReplicaId(5), key, 0, 201, Duration::ZERO);
+    assert_eq!(core.peers[&ReplicaId(5)].link.as_ref().unwrap().catch_up_ranges[&key].last_seq, 200);
+    net.run_until("complete", ONE_MINUTE, |net| net.have_all_writes(&[1, 5]));
+}
+
 fn bytes_in_flight_to_new_replica(net: &TestCluster) -> usize {
     net.nodes[&1].core.peers[&ReplicaId(5)].link.as_ref().unwrap().in_flight_bytes
 }
