@@ -1,4 +1,4 @@
-//! Describes a single-key write for its owner, runs it there, and applies its side effects at the client's node.
+//! Describes a single-key command for its owner, runs it there, and applies its side effects at the client's node.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::commands::Command;
 use super::keyspace::{CommitEffects, RecentlyReadKeys, WritePlanner};
 use super::protocol::ProtocolVersion;
 
-/// A larger command runs as a transaction, so that it does not delay the leases that share the link.
+/// A larger command or read runs as a transaction, so that it does not delay the leases that share the link.
 pub(super) const FORWARDED_COMMAND_BYTES_MAX: usize = 64 << 10;
 /// Once a batch's replies have this size, its remaining commands are declined, so that the replies fit a message.
 const REPLY_BYTES_PER_BATCH_MAX: usize = 512 << 10;
@@ -133,6 +133,9 @@ impl SharedServerState {
                 write.filter(|_| !is_discarded(&planner))
             },
         )?;
+        if !key_command.access.may_write && output.len() > FORWARDED_COMMAND_BYTES_MAX {
+            return None;
+        }
         // The client's node counts and logs whatever a rule discards.
         (!is_discarded(&planner) && !planner.needs_shards).then(|| pb::RedisReply {
             effect: effect.into(),

@@ -18,6 +18,8 @@ const QUEUED_REPLY_SEGMENTS_MAX: usize = 512;
 const QUEUED_REPLY_SEGMENTS_MAX_WHILE_BUSY: usize = 16;
 /// The limit while late commands are rejected. A command that has started can no longer be rejected.
 const QUEUED_REPLY_SEGMENTS_MAX_WHILE_OVERLOADED: usize = 8;
+/// That limit applies only if the node has this many waiting requests. With fewer, its batches would be too small.
+const WAITING_REQUESTS_MIN_WHILE_OVERLOADED: usize = 256;
 /// The maximum total size of a connection's queued replies and of the arguments of its in-flight commands, in
 /// bytes. No new command starts while the connection is at this limit.
 const QUEUED_REPLY_BYTES_MAX: usize = 4 << 20;
@@ -99,7 +101,9 @@ impl ReplyPipeline {
     /// command. Otherwise, the connection must first send some replies.
     pub(super) fn has_capacity(&self, service: &RedisKeyService) -> bool {
         let count = self.queued_segments.len();
-        let is_held_back = count >= QUEUED_REPLY_SEGMENTS_MAX_WHILE_OVERLOADED && self.is_overloaded
+        let is_held_back = count >= QUEUED_REPLY_SEGMENTS_MAX_WHILE_OVERLOADED
+            && self.is_overloaded
+            && service.waiting_request_count() >= WAITING_REQUESTS_MIN_WHILE_OVERLOADED
             || count >= QUEUED_REPLY_SEGMENTS_MAX_WHILE_BUSY && service.is_saturated();
         !is_held_back
             && self.ready_replies.len() + self.staged_replies.len() < REPLY_FLUSH_THRESHOLD_BYTES

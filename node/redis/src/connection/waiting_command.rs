@@ -77,11 +77,13 @@ impl WaitingCommand {
         key: Key,
         wait: RedisSlowPathReason,
     ) {
+        let may_write = self.key_command.access.may_write;
         // Only a transaction can finish a delete whose owner fails, and it may be a logout.
-        let is_eligible = self.key_command.access.may_write
+        let is_eligible = (may_write || wait == RedisSlowPathReason::NoPartitionLease)
             && self.memory_bytes <= FORWARDED_COMMAND_BYTES_MAX
             && !requests_delete(self.command, &self.parts, || self.client.server_state.env.clock.wall_ms());
-        let Some(route) = is_eligible.then(|| batch.route_command(&self.permit, key)).flatten() else {
+        let Some(route) = is_eligible.then(|| batch.route_command(&self.permit, key, may_write)).flatten()
+        else {
             return self.spawn(Some(wait));
         };
         let command = self.client.describe_for_owner(&self.parts, self.version);

@@ -7,7 +7,7 @@ use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::frame::Kind;
 
 use super::pending::{Finished, PendingCommands};
-use super::{CommandCallback, CommandFrame, CommandOutcome, ReceivedCommands};
+use super::{CommandAccess, CommandCallback, CommandFrame, CommandOutcome, ReceivedCommands};
 use crate::driver::outgoing::PeerSendQueueItem;
 use crate::driver::{Replication, ReplicationContext};
 use crate::region::PartitionOwnershipView;
@@ -26,10 +26,11 @@ impl Replication {
         &self,
         owner: ReplicaId,
         command: pb::RedisCommand,
+        access: CommandAccess,
         deadline: Duration,
         callback: CommandCallback,
     ) {
-        let queued = self.context.commands.pending.lock().push(owner, command, deadline, callback);
+        let queued = self.context.commands.pending.lock().push(owner, command, access, deadline, callback);
         match queued {
             Ok(()) => self.context.partition_ownership.replicate_now_notifier.notify_one(),
             Err(callback) => callback(CommandOutcome::Declined),

@@ -1,4 +1,4 @@
-//! Forwards single-key Redis writes to their owners, in batches on the replication links.
+//! Forwards single-key Redis commands to their owners, in batches on the replication links.
 //!
 //! With three replicas, a batch takes four messages in three hops:
 //!
@@ -11,8 +11,8 @@
 //! in which the owner made them still serves. The owner checks that rule too, and sends its *verdict* with a
 //! later message. The verdict decides if a receipt is missing, the set changes, or a policy demands a disk sync.
 //!
-//! A command that would have to wait is declined, and the forwarder runs it as a transaction. A command whose
-//! outcome is unknown is never sent again.
+//! A command that would have to wait is declined, and the forwarder runs it as a transaction. A write whose
+//! outcome is unknown is never sent again. A read needs only the owner's lease, and finishes after step 2.
 
 mod forwarder;
 mod owner;
@@ -52,12 +52,30 @@ pub struct ExecutedCommands {
     pub acknowledge: Box<dyn FnOnce(RegionAck) -> BoxFuture<'static, bool> + Send>,
 }
 
+/// Whether a forwarded command may change its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommandAccess {
+    /// It waits for no acknowledgment, and may be repeated.
+    Read,
+    /// Its reply waits for the region.
+    Write,
+}
+
+impl CommandAccess {
+    fn outcome_without_reply(self) -> CommandOutcome {
+        match self {
+            Self::Read => CommandOutcome::Declined,
+            Self::Write => CommandOutcome::Unknown,
+        }
+    }
+}
+
 /// The result of forwarding a command.
 #[derive(Debug, PartialEq)]
 pub enum CommandOutcome {
     /// The command ran, and the region has its writes.
     Acknowledged(pb::RedisReply),
-    /// The command did not run.
+    /// The command has changed nothing.
     Declined,
     /// The command may have run.
     Unknown,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::replication::v1 as pb;
 
-use super::CommandOutcome;
+use super::{CommandAccess, CommandOutcome};
 use crate::GRPC_MESSAGE_TARGET_BYTES;
 
 /// Bounds how long the owner runs one batch without a break.
@@ -40,10 +40,10 @@ struct Owner {
 
 struct Batch<C> {
     owner: ReplicaId,
-    callers: Vec<C>,
+    callers: Vec<(C, CommandAccess)>,
     bytes: usize,
     deadline: Duration,
-    /// The owner's response, without the commands that it declined.
+    /// The owner's response, without the commands that have finished.
     response: Option<pb::RedisReplies>,
     receipts: Vec<u32>,
 }
@@ -91,6 +91,7 @@ impl<C> PendingCommands<C> {
         &mut self,
         to: ReplicaId,
         command: pb::RedisCommand,
+        access: CommandAccess,
         deadline: Duration,
         caller: C,
     ) -> Result<(), C> {
@@ -103,15 +104,21 @@ impl<C> PendingCommands<C> {
             && batch.bytes < GRPC_MESSAGE_TARGET_BYTES
         {
             frame.commands.push(command);
-            batch.callers.push(caller);
+            batch.callers.push((caller, access));
             batch.bytes += bytes;
             return Ok(());
         }
         let batch_id = self.next_batch_id;
         self.next_batch_id = batch_id.wrapping_add(1);
         self.unsent.push((to, owner.link_id, pb::RedisCommands { batch_id, commands: vec![command] }));
-        let batch =
-            Batch { owner: to, callers: vec![caller], bytes, deadline, response: None, receipts: Vec::new() };
+        let batch = Batch {
+            owner: to,
+            callers: vec![(caller, access)],
+            bytes,
+            deadline,
+            response: None,
+            receipts: Vec::new(),
+        };
         self.batches.insert(batch_id, batch);
         Ok(())
     }
@@ -137,11 +144,18 @@ impl<C> PendingCommands<C> {
         if response.replies.len() != batch.callers.len() {
             return self.finish(batch_id, false);
         }
-        let is_declined = |reply: &pb::RedisReply| reply.effect == i32::from(pb::RedisEffect::Unspecified);
-        let mut replies = response.replies.iter();
-        let declined = batch.callers.extract_if(.., |_| replies.next().is_some_and(is_declined));
-        let finished = declined.map(|caller| (caller, CommandOutcome::Declined)).collect();
-        response.replies.retain(|reply| !is_declined(reply));
+        let mut finished = Vec::new();
+        let callers = std::mem::take(&mut batch.callers);
+        for ((caller, access), reply) in callers.into_iter().zip(std::mem::take(&mut response.replies)) {
+            if reply.effect == i32::from(pb::RedisEffect::Unspecified) {
+                finished.push((caller, CommandOutcome::Declined));
+            } else if access == CommandAccess::Read {
+                finished.push((caller, CommandOutcome::Acknowledged(reply)));
+            } else {
+                batch.callers.push((caller, access));
+                response.replies.push(reply);
+            }
+        }
         batch.response = Some(response);
         if batch.callers.is_empty() {
             self.remove(batch_id);
@@ -172,8 +186,9 @@ impl<C> PendingCommands<C> {
     pub(super) fn finish(&mut self, batch_id: u64, is_acknowledged: bool) -> Finished<C> {
         let Some(batch) = self.remove(batch_id) else { return Vec::new() };
         let mut replies = batch.response.filter(|_| is_acknowledged).unwrap_or_default().replies.into_iter();
-        let with_outcome =
-            |caller| (caller, replies.next().map_or(CommandOutcome::Unknown, CommandOutcome::Acknowledged));
+        let with_outcome = |(caller, access): (C, CommandAccess)| {
+            (caller, replies.next().map_or(access.outcome_without_reply(), CommandOutcome::Acknowledged))
+        };
         batch.callers.into_iter().map(with_outcome).collect()
     }
 
@@ -193,8 +208,11 @@ impl<C> PendingCommands<C> {
             let Some(batch) = self.remove(id) else { continue };
             let was_unsent = self.unsent.extract_if(.., |(_, _, frame)| frame.batch_id == id).count() > 0;
             let has_not_run = was_unsent || has_answered_all && batch.response.is_none();
-            let outcome = || if has_not_run { CommandOutcome::Declined } else { CommandOutcome::Unknown };
-            finished.extend(batch.callers.into_iter().map(|caller| (caller, outcome())));
+            let outcome = |access: CommandAccess| match has_not_run {
+                true => CommandOutcome::Declined,
+                false => access.outcome_without_reply(),
+            };
+            finished.extend(batch.callers.into_iter().map(|(caller, access)| (caller, outcome(access))));
         }
         finished
     }
@@ -218,7 +236,7 @@ mod tests {
 
     fn push(pending: &mut PendingCommands<char>, caller: char) {
         let command = pb::RedisCommand { parts: vec![vec![0; 600].into()], ..Default::default() };
-        pending.push(OWNER, command, Duration::from_secs(5), caller).unwrap();
+        pending.push(OWNER, command, CommandAccess::Write, Duration::from_secs(5), caller).unwrap();
     }
 
     /// Returns the state after sending commands `a` and `b` as batch 0.
@@ -274,6 +292,26 @@ mod tests {
         assert_eq!(pending.take_unsent(), []);
         assert_eq!(sent().close_link(OWNER, LINK, true), [('a', Declined), ('b', Declined)]);
         assert_eq!(answered(&[]).close_link(OWNER, LINK, true), [('b', Unknown)]);
+    }
+
+    #[test]
+    fn read_waits_for_no_write_and_may_be_repeated() {
+        let with_read = || {
+            let mut pending = PendingCommands::new(0, 1_000);
+            pending.open_link(OWNER, LINK);
+            push(&mut pending, 'w');
+            pending
+                .push(OWNER, pb::RedisCommand::default(), CommandAccess::Read, Duration::MAX, 'r')
+                .unwrap();
+            pending.take_unsent();
+            pending
+        };
+        assert_eq!(with_read().close_link(OWNER, LINK, false), [('w', Unknown), ('r', Declined)]);
+        let mut pending = with_read();
+        let value = pb::RedisReply { effect: pb::RedisEffect::Read.into(), ..Default::default() };
+        let response = pb::RedisReplies { replies: vec![reply(), value.clone()], ..Default::default() };
+        assert_eq!(pending.record_replies(OWNER, response, NOW), [('r', Acknowledged(value))]);
+        assert_eq!(pending.finish(0, true), [('w', Acknowledged(reply()))]);
     }
 
     #[test]

@@ -162,7 +162,7 @@ impl RedisFastPathContext<'_> {
     }
 
     #[inline]
-    fn attempt_read(
+    pub(super) fn attempt_read(
         &self,
         key: Key,
         access: RedisKeyAccessMode,

@@ -1,9 +1,10 @@
-//! Forwards a single-key write to its owner, which runs it as a synchronous attempt.
+//! Forwards a single-key command to its owner, which runs it as a synchronous attempt.
 //!
 //! The client's node keeps every guard that depends on the client: grants, limits, quotas, the audit log and the
 //! request metrics. The owner declines what it cannot finish immediately, and the command becomes a transaction.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::{RequestMethod, traces};
@@ -11,7 +12,7 @@ use sojourn_model::command::RedisKeyWrite;
 use sojourn_model::session::{Key, ReplicaId};
 use sojourn_proto::replication::v1 as pb;
 use sojourn_replication::PartitionOwner;
-use sojourn_replication::internal::{CommandOutcome, ExecutedCommands};
+use sojourn_replication::internal::{CommandAccess, CommandOutcome, ExecutedCommands};
 use tracing::Span;
 
 use super::attempt::Requester;
@@ -30,17 +31,23 @@ const EFFECTS: [(RequestMethod, pb::RedisEffect); 5] = [
     (RequestMethod::Revoke, pb::RedisEffect::Deleted),
 ];
 
-/// Proof that a client's write may be forwarded.
+/// Proof that a client's command may be forwarded.
 pub struct CommandRoute {
     owner: ReplicaId,
+    may_write: bool,
     may_only_update: bool,
     in_flight: Option<ClientConcurrencyPermit>,
 }
 
 impl RedisFastPathContext<'_> {
-    /// Unstable. Returns where to forward a write to `key`, or `None` if it must run as a transaction.
+    /// Unstable. Returns where to forward a command on `key`, or `None` if it must run as a transaction.
     #[doc(hidden)]
-    pub fn route_command(&self, permit: &RequestPermit<'_>, key: Key) -> Option<CommandRoute> {
+    pub fn route_command(
+        &self,
+        permit: &RequestPermit<'_>,
+        key: Key,
+        may_write: bool,
+    ) -> Option<CommandRoute> {
         let engine = &self.service.coordinator.engine;
         let PartitionOwner::Peer(owner) = self.partition_ownership.owner(engine.partition_for_key(&key))
         else {
@@ -52,14 +59,14 @@ impl RedisFastPathContext<'_> {
         if !self.partition_ownership.has_leases(self.started_at)
             || !self.service.replication.can_forward_command(owner, self.started_at)
             || self.service.fails_without_quorum(&self.policy)
-            || may_only_update && creates_key()
+            || may_write && may_only_update && creates_key()
         {
             return None;
         }
         // The transaction reports these rejections.
-        permit.require_role(Role::App).ok()?;
+        permit.require_role(if may_write { Role::App } else { Role::Read }).ok()?;
         let in_flight = permit.caller().acquire_concurrent_request_permit(permit.priority()).ok()?;
-        Some(CommandRoute { owner, may_only_update, in_flight })
+        Some(CommandRoute { owner, may_write, may_only_update, in_flight })
     }
 
     /// Unstable. Runs a command that another node has forwarded, like [`Self::attempt_request`]. Returns `None` if
@@ -73,9 +80,13 @@ impl RedisFastPathContext<'_> {
         unacknowledged: &mut UnacknowledgedWrites,
         handler: impl FnOnce(&mut RedisKeyView<'_>, &KeyRequestContext<'_>) -> Option<RedisKeyWrite>,
     ) -> Option<pb::RedisEffect> {
-        let method = self
-            .attempt_write(Requester::Peer { may_only_update }, key, access, unacknowledged, handler)
-            .ok()?;
+        let method = match access.may_write {
+            true => {
+                self.attempt_write(Requester::Peer { may_only_update }, key, access, unacknowledged, handler)
+            }
+            false => self.attempt_read(key, access, handler),
+        };
+        let method = method.ok()?;
         Some(
             EFFECTS
                 .iter()
@@ -90,7 +101,7 @@ impl RedisKeyService {
     #[doc(hidden)]
     pub fn forward_command(
         self: &Arc<Self>,
-        CommandRoute { owner, may_only_update, in_flight }: CommandRoute,
+        CommandRoute { owner, may_write, may_only_update, in_flight }: CommandRoute,
         mut command: pb::RedisCommand,
         span: Span,
         finish: impl FnOnce(Option<Result<pb::RedisReply, Failure>>) + Send + 'static,
@@ -106,7 +117,9 @@ impl RedisKeyService {
         }
         let started_at = self.monotonic_now();
         let service = self.clone();
+        self.forwarded_command_count.fetch_add(1, Ordering::Relaxed);
         let callback = move |outcome| {
+            service.forwarded_command_count.fetch_sub(1, Ordering::Relaxed);
             drop(in_flight);
             let (method, result) = match outcome {
                 CommandOutcome::Declined => return finish(None),
@@ -126,6 +139,7 @@ impl RedisKeyService {
         self.replication.forward_command(
             owner,
             command,
+            if may_write { CommandAccess::Write } else { CommandAccess::Read },
             started_at + self.default_timeout(),
             Box::new(callback),
         );

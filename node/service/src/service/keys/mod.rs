@@ -49,7 +49,7 @@ mod wire;
 mod write;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -131,6 +131,8 @@ pub struct RedisKeyService {
     record_memory_budget: Semaphore,
     /// See [`Self::set_has_admitted_clients`].
     has_admitted_clients: AtomicBool,
+    /// The commands that wait for their owners. They have no in-flight slots here.
+    forwarded_command_count: AtomicUsize,
 }
 
 impl RedisKeyService {
@@ -150,6 +152,7 @@ impl RedisKeyService {
             storage_limits_per_redis_key: Arc::new(limits::storage_limits_per_redis_key()),
             record_memory_budget: Semaphore::new(transaction::LOADED_RECORD_BYTES_MAX),
             has_admitted_clients: AtomicBool::new(false),
+            forwarded_command_count: AtomicUsize::new(0),
         });
         keys.replication.set_redis_key_request_handler(&keys);
         keys.spawn_maintenance();
@@ -199,8 +202,14 @@ impl RedisKeyService {
     /// concurrency would not raise the throughput.
     pub fn is_saturated(&self) -> bool {
         const IN_FLIGHT_REQUESTS_AT_SATURATION: usize = 1_024;
-        self.coordinator.in_flight_request_count() >= IN_FLIGHT_REQUESTS_AT_SATURATION
+        self.waiting_request_count() >= IN_FLIGHT_REQUESTS_AT_SATURATION
             || self.coordinator.engine.has_disk_backlog()
+    }
+
+    /// Unstable. Returns how many requests have started, and wait for the disk or another node.
+    #[doc(hidden)]
+    pub fn waiting_request_count(&self) -> usize {
+        self.coordinator.in_flight_request_count() + self.forwarded_command_count.load(Ordering::Relaxed)
     }
 
     /// Returns a receiver that is notified when the node becomes ready or stops being ready. It may miss a
