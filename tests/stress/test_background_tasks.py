@@ -1,7 +1,9 @@
 """Measures the CPU time for which background tasks hold a node's only worker thread, with a million users."""
 
 import re
+from datetime import datetime
 
+from tests.stress.host_pauses import paused_seconds, recording_pauses
 from tests.stress.load import Load
 from tests.support.cluster import Cluster
 from tests.support.polling import wait_until
@@ -20,7 +22,7 @@ engine.cache_bytes_max = "1GiB"
 
 def test_background_tasks_yield(binaries, tmp_path, monkeypatch):
     monkeypatch.setenv("TOKIO_WORKER_THREADS", "1")
-    with Cluster(binaries, tmp_path, eu=2) as cluster:
+    with Cluster(binaries, tmp_path, eu=2) as cluster, recording_pauses(tmp_path) as pauses:
         cluster.configure(CONFIG)
         first, newcomer = cluster.nodes
         # It would wait for its other seed.
@@ -38,7 +40,11 @@ def test_background_tasks_yield(binaries, tmp_path, monkeypatch):
         newcomer.restart()
         load.run(45, 200, logouts=True)
         logs = first.log.read_text() + newcomer.log.read_text()
-    polls = sorted((int(cpu_us), task) for task, cpu_us in re.findall(r'task="(.+)" cpu_us=(\d+)', logs))
+    polls = []
+    for time, task, cpu_us in re.findall(r'(\S+) DEBUG .* task="(.+)" cpu_us=(\d+)', logs):
+        end = datetime.fromisoformat(time).timestamp()
+        polls.append((int(cpu_us) - round(1e6 * paused_seconds(pauses, end - int(cpu_us) / 1e6, end)), task))
+    polls.sort()
     longest = {task: cpu_us for cpu_us, task in polls}
     print(f"longest polls, in microseconds: {longest}")
     assert max(cpu_us for cpu_us, task in polls if task not in REQUEST_TASKS) <= CPU_US_MAX

@@ -10,7 +10,6 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -98,15 +97,18 @@ impl FrameReader<'_> {
 
     /// Awaits `work`, and continues to read frames while it waits.
     async fn read_during<T>(&mut self, work: impl Future<Output = T>) -> T {
-        let mut work = pin!(work);
-        loop {
+        let read = async {
             // The sender's window normally stays below this limit, but the peer may be configured differently.
-            let has_room = self.queued_bytes <= self.context.config.in_flight_bytes_max;
-            tokio::select! {
-                biased;
-                outcome = &mut work => return outcome,
-                () = self.read_frame(), if has_room && self.end.is_none() => {}
+            while self.queued_bytes <= self.context.config.in_flight_bytes_max && self.end.is_none() {
+                self.read_frame().await;
             }
+            std::future::pending().await
+        };
+        // Polling `work` again after each frame would complete its yields before any other task has run.
+        tokio::select! {
+            biased;
+            outcome = work => outcome,
+            never = read => never,
         }
     }
 

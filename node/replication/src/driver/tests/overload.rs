@@ -67,6 +67,29 @@ async fn large_batch_is_applied_in_parts() {
 }
 
 #[tokio::test]
+async fn other_tasks_run_between_the_parts_of_a_backlog() {
+    const ENTRIES: usize = 200;
+    let mut cluster = start_linked_pair().await;
+    for _ in 0..ENTRIES {
+        cluster.nodes[0].replica.write(key_in_partition(0), &[0; 16 << 10], false);
+    }
+    cluster.restart(1).await;
+    let receiver = cluster.nodes[1].replica.clone();
+    let watch_progress = async move {
+        let mut counts = vec![receiver.entry_count()];
+        while counts.last() != Some(&ENTRIES) {
+            tokio::task::yield_now().await;
+            counts.push(receiver.entry_count());
+        }
+        counts.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap()
+    };
+    #[allow(clippy::disallowed_methods, reason = "the watcher must share the link's run queue")]
+    let longest_run = tokio::time::timeout(TIMEOUT, tokio::spawn(watch_progress)).await.unwrap().unwrap();
+    // Tasks that have yielded resume in any order, so the link can run twice in a row.
+    assert!(longest_run <= 8, "{longest_run} entries were applied without a yield");
+}
+
+#[tokio::test]
 async fn requests_that_timed_out_count_against_the_budget_until_they_are_sent() {
     const REQUEST_BYTES: usize = 256 << 10;
     let cluster = start_linked_pair().await;

@@ -62,6 +62,8 @@ use vectors::ReceivedDots;
 const DEFERRED_HASHING_THRESHOLD_BYTES: usize = 4 << 10;
 /// Limits how long that takes.
 const UNHASHED_RECORDS_MAX: usize = 1_024;
+/// Smaller records are cheap to hash, and gossip requests the digests of all partitions without yielding.
+const UNHASHED_SMALL_RECORDS_MAX: usize = 8;
 
 /// The in-memory state of one partition.
 #[derive(Debug)]
@@ -375,7 +377,8 @@ impl PartitionState {
         if let Some(state) = &slot.encoded_record {
             // Postpone hashing a record that is large or changes repeatedly, because only its final state
             // needs a hash.
-            if (was_dirty || state.len() >= DEFERRED_HASHING_THRESHOLD_BYTES)
+            let has_room = self.keys_not_yet_hashed_into_digest.len() < UNHASHED_SMALL_RECORDS_MAX;
+            if (was_dirty && has_room || state.len() >= DEFERRED_HASHING_THRESHOLD_BYTES)
                 && !std::mem::replace(&mut slot.is_missing_from_digest, true)
             {
                 self.keys_not_yet_hashed_into_digest.push(key);
