@@ -27,8 +27,8 @@ const HEADROOM_BYTES_MIN: usize = 48 << 20;
 /// The cache limit never falls below this size, or checkpoints would run back to back.
 const CACHE_LIMIT_BYTES_MIN: usize = 16 << 20;
 
-/// The program, the smallest cache and the smallest headroom.
-const FIXED_BYTES: usize = 96 << 20;
+/// The program, the smallest caches of the engine and the database, and the smallest headroom.
+const FIXED_BYTES: usize = 112 << 20;
 const INDEX_BYTES_MIN: usize = 16 << 20;
 
 /// A waiting request uses about 4 KiB, so this ratio lets all of them use an eighth of the budget.

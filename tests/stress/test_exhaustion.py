@@ -55,7 +55,8 @@ def expire_anonymous_sessions(cluster, clock, hours=1):
         return not any(usages) and all(node.is_ready() for node in cluster.nodes)
 
     wait_until("the cluster accepts all writes", has_recovered, timeout=300, interval=1, ignore=(OSError,))
-    cluster.settle(300)
+    # Replicas differ until each has swept all expired sessions.
+    cluster.settle(600)
 
 
 @pytest.mark.parametrize("small_regions", [("eu", "us"), ("us",)], ids=["both_regions", "other_region"])
