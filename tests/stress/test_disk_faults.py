@@ -48,6 +48,43 @@ def test_reads_and_logouts_continue_during_a_stall(binaries, tmp_path, faulty, s
         assert not any(map(load.undone_logouts, cluster.nodes))
 
 
+def test_five_nodes_stall_while_another_region_is_down(binaries, tmp_path):
+    with Cluster(binaries, tmp_path, eu=5, us=1) as cluster:
+        hosts = Region(cluster).hosts[:5]
+        *stalled, remote = cluster.start().nodes
+        load = Load(cluster, nodes=stalled)
+        load.log_in()
+        remote.kill()
+        with staying_healthy(stalled, may_relink=True):
+            set_disks(hosts, Disk.STALLED)
+            assert load.run(15, 100, workers=300, logouts=True).failures("read", "logout") == {}
+            set_disks(hosts, Disk.HEALTHY)
+            wait_until("writes succeed", lambda: not load.run(1, 100).failures(), timeout=5)
+        remote.restart()
+        cluster.settle()
+        assert not any(map(load.undone_logouts, cluster.nodes))
+
+
+def test_stall_during_an_upgrade_allows_a_rollback(binaries, old_binaries, tmp_path):
+    """The member that tests its own disk writes an empty log block."""
+    with Cluster(binaries, tmp_path, eu=3) as cluster:
+        hosts = Region(cluster).hosts
+        cluster.configure()
+        for node in cluster.nodes:
+            node.start(old_binaries)
+        cluster.settle()
+        cluster.restart_together(binaries, binaries, old_binaries)
+        sessions = Sessions()
+        set_disks(hosts[:1], Disk.STALLED)
+        sessions.write(hosts[1].node, range(100))
+        wait_until("the node is evicted", lambda: not hosts[0].node.is_ready())
+        sessions.write(hosts[1].node, range(100, 200))
+        set_disks(hosts, Disk.HEALTHY)
+        cluster.settle()
+        cluster.restart_together(old_binaries)
+        assert all(map(sessions.check, cluster.nodes))
+
+
 def test_writes_to_uncached_sessions_delay_no_logout(binaries, tmp_path):
     with Cluster(binaries, tmp_path, eu=3, us=1) as cluster:
         hosts = Region(cluster).hosts[:3]

@@ -1,5 +1,6 @@
 //! Tests links and forwarded requests while a node is slow.
 
+use std::task::Poll;
 use std::time::Duration;
 
 use sojourn_model::session::ReplicaId;
@@ -75,18 +76,19 @@ async fn other_tasks_run_between_the_parts_of_a_backlog() {
     }
     cluster.restart(1).await;
     let receiver = cluster.nodes[1].replica.clone();
-    let watch_progress = async move {
-        let mut counts = vec![receiver.entry_count()];
-        while counts.last() != Some(&ENTRIES) {
-            tokio::task::yield_now().await;
-            counts.push(receiver.entry_count());
-        }
-        counts.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap()
-    };
+    let mut last_count = receiver.entry_count();
+    let mut longest_run = 0;
+    // A task that wakes itself runs between any two polls of another.
+    let watch_progress = std::future::poll_fn(move |cx| {
+        let count = receiver.entry_count();
+        longest_run = longest_run.max(count - std::mem::replace(&mut last_count, count));
+        cx.waker().wake_by_ref();
+        if count == ENTRIES { Poll::Ready(longest_run) } else { Poll::Pending }
+    });
     #[allow(clippy::disallowed_methods, reason = "the watcher must share the link's run queue")]
     let longest_run = tokio::time::timeout(TIMEOUT, tokio::spawn(watch_progress)).await.unwrap().unwrap();
-    // Tasks that have yielded resume in any order, so the link can run twice in a row.
-    assert!(longest_run <= 8, "{longest_run} entries were applied without a yield");
+    // A part has four entries, and may follow the shorter last part of a batch.
+    assert!(longest_run < 8, "{longest_run} entries were applied without a yield");
 }
 
 #[tokio::test]
