@@ -18,7 +18,7 @@ Examples:
 The first node of a new cluster is its bootstrap node. Nodes use port 7001 unless you give a
 port. They serve Redis clients on port 6379, with TLS and a generated password. With --http,
 they serve JSON and gRPC on port 7301, with TLS and a generated API key. Further nodes on the
-same host get the next free Redis and HTTP ports.
+same host get the next free Redis, HTTP and operations ports.
 
 Nodes that you add later use the options that the cluster was created with, unless you
 override them. The configuration of an existing node is never changed.

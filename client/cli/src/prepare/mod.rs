@@ -58,6 +58,9 @@ struct NodeSpec {
     /// `None` if no settings for the HTTP port were generated.
     #[serde(skip_serializing_if = "Option::is_none")]
     http_port: Option<u16>,
+    /// `None` if the node has the port of `--operations-listen`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    operations_port: Option<u16>,
 }
 
 /// The nodes that one run generates settings for.
@@ -86,6 +89,7 @@ impl NodeSpec {
             address,
             redis_port: None,
             http_port: None,
+            operations_port: None,
         })
     }
 
@@ -130,6 +134,14 @@ impl ClusterSpec {
             }
             self.nodes.push(node.clone());
         }
+        for index in first_added..self.nodes.len() {
+            if let Some(first_port) = port_of(options.operations_listen()).filter(|port| *port != 0)
+                && self.nodes[..index].iter().any(|other| other.shares_host_with(&self.nodes[index]))
+            {
+                let port = self.free_port(&self.nodes[index], first_port, "--operations-listen", options)?;
+                self.nodes[index].operations_port = Some(port);
+            }
+        }
         if let Some(first_port) = options.first_redis_port() {
             for index in first_added..self.nodes.len() {
                 let port = self.free_port(&self.nodes[index], first_port, "--redis-listen", options)?;
@@ -162,7 +174,9 @@ impl ClusterSpec {
     ) -> Result<u16, String> {
         let neighbors = self.nodes.iter().filter(|other| other.shares_host_with(node));
         let mut used: Vec<_> = neighbors
-            .flat_map(|other| [port_of(&other.address), other.redis_port, other.http_port])
+            .flat_map(|other| {
+                [port_of(&other.address), other.redis_port, other.http_port, other.operations_port]
+            })
             .collect();
         used.push(port_of(options.operations_listen()));
         (first_port..=u16::MAX)

@@ -29,6 +29,10 @@ pub(super) fn render_node_config(
 
 fn render_generated_settings(cluster: &ClusterSpec, node: &NodeSpec, options: &NodeOptions) -> String {
     let seeds: Vec<String> = cluster.seed_addresses().into_iter().map(quoted).collect();
+    let operations = match (node.operations_port, options.operations_listen().rsplit_once(':')) {
+        (Some(port), Some((host, _))) => format!("{host}:{port}"),
+        _ => options.operations_listen().to_owned(),
+    };
     format!(
         r#"# Configuration for node {name}. Run `sojournd --print-default-config` to see all settings.
 [node]
@@ -65,7 +69,7 @@ console_password_file = "/etc/sojourn/console-password"
         address = quoted(&node.address),
         founder = cluster.nodes[0].name,
         seeds = seeds.join(", "),
-        operations = quoted(options.operations_listen()),
+        operations = quoted(&operations),
         http = render_http_sections(node, options).unwrap_or_default(),
         redis = render_redis_section(node, options).unwrap_or_default(),
     )
