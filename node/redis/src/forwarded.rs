@@ -134,7 +134,7 @@ impl SharedServerState {
             },
         )?;
         if !key_command.access.may_write && output.len() > FORWARDED_COMMAND_BYTES_MAX {
-            return None;
+            return Some(pb::RedisReply { effect: effect.into(), is_too_large: true, ..Default::default() });
         }
         // The client's node counts and logs whatever a rule discards.
         (!is_discarded(&planner) && !planner.needs_shards).then(|| pb::RedisReply {
@@ -146,6 +146,7 @@ impl SharedServerState {
                 .map(encode_generation),
             emits_del_event: !planner.commit_effects.deleted_keys.is_empty(),
             expires_at_ms: planner.commit_effects.expiring_keys.first().map(|(_, at_ms)| *at_ms),
+            is_too_large: false,
         })
     }
 }

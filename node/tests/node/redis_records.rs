@@ -32,6 +32,20 @@ async fn a_large_value_is_written_and_read_through_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn pipelined_large_reads_stay_within_the_buffer_limit_at_every_node() {
+    let (_cluster, nodes, mut clients) =
+        start_five_node_region("[transport]\nclient_buffer_bytes_max = 33554432\n").await;
+    let value = "x".repeat(600 << 10);
+    assert_eq!(clients[0].run_when_owned(&["SET", "large", &value]).await, "OK");
+    for client in &mut clients {
+        assert!(client.run_when_owned(&["GET", "large"]).await == value);
+        let replies = client.run_pipelined(&vec!["GET large".to_owned(); 200]).await;
+        assert!(replies.iter().all(|reply| *reply == value));
+    }
+    futures::future::join_all(nodes.into_iter().map(TestNode::stop)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn members_and_fields_can_be_added_and_removed_indefinitely() {
     let (_cluster, nodes, mut clients) =
         start_five_node_region("[[redis.prefix]]\nstarts_with = 'doc'\njson = true\n").await;

@@ -33,7 +33,23 @@ pub(super) struct WaitingCommand {
     key_command: &'static KeyCommand,
     parts: Vec<Bytes>,
     memory_bytes: usize,
-    reply_sender: oneshot::Sender<EncodedReplies>,
+    reply_sender: oneshot::Sender<Outcome>,
+}
+
+enum Outcome {
+    Reply(EncodedReplies),
+    /// It starts only when the connection can send its reply. Hundreds of them would exceed the buffer limit.
+    LargeRead(Box<dyn FnOnce() -> oneshot::Receiver<Outcome> + Send>),
+}
+
+/// Returns `None` if the connection must close.
+async fn wait_for_reply(mut outcome: oneshot::Receiver<Outcome>) -> Option<EncodedReplies> {
+    loop {
+        match outcome.await.ok()? {
+            Outcome::Reply(reply) => return Some(reply),
+            Outcome::LargeRead(start) => outcome = start(),
+        }
+    }
 }
 
 impl WaitingCommand {
@@ -54,7 +70,7 @@ impl WaitingCommand {
             &client.server_state.key_service,
             InFlightKeyAccess { keys, is_write: key_command.access.may_write },
             memory_bytes,
-            Box::pin(async { reply.await.ok() }),
+            Box::pin(wait_for_reply(reply)),
         );
         let permit = permit.into_owned();
         Self {
@@ -89,6 +105,7 @@ impl WaitingCommand {
         let command = self.client.describe_for_owner(&self.parts, self.version);
         let service = self.client.server_state.key_service.clone();
         service.forward_command(route, command, self.span.clone(), move |result| match result {
+            Some(Ok(reply)) if reply.is_too_large => self.postpone_large_read(wait),
             Some(Ok(reply)) => {
                 self.client.apply_effects_of_forwarded_command(&self.parts[1], &reply);
                 self.send_encoded(reply.output.to_vec());
@@ -96,6 +113,16 @@ impl WaitingCommand {
             Some(Err(failure)) => self.send(&failure.into()),
             None => self.spawn(Some(wait)),
         });
+    }
+
+    fn postpone_large_read(mut self, wait: RedisSlowPathReason) {
+        let (reply_sender, reply) = oneshot::channel();
+        let connection = std::mem::replace(&mut self.reply_sender, reply_sender);
+        let start = move || {
+            self.spawn(Some(wait));
+            reply
+        };
+        drop(connection.send(Outcome::LargeRead(Box::new(start))));
     }
 
     pub(super) fn spawn(self, wait: Option<RedisSlowPathReason>) {
@@ -154,6 +181,6 @@ impl WaitingCommand {
             .record_call(self.command.table_index, Reply::is_encoded_error(&bytes));
         let charge = self.client.buffer_memory_account.track_memory(bytes.len());
         // Sending fails only if the connection has closed.
-        drop(self.reply_sender.send(EncodedReplies { bytes, charge: Some(charge) }));
+        drop(self.reply_sender.send(Outcome::Reply(EncodedReplies { bytes, charge: Some(charge) })));
     }
 }

@@ -123,6 +123,8 @@ impl RedisKeyService {
             drop(in_flight);
             let (method, result) = match outcome {
                 CommandOutcome::Declined => return finish(None),
+                // The transaction that follows counts the request.
+                CommandOutcome::Acknowledged(reply) if reply.is_too_large => return finish(Some(Ok(reply))),
                 CommandOutcome::Acknowledged(reply) => {
                     let known = EFFECTS.iter().find(|(_, effect)| *effect == reply.effect());
                     (known.map_or(RequestMethod::Update, |(method, _)| *method), Ok(reply))
