@@ -67,6 +67,7 @@ class Load:
         self.cluster = cluster
         self.protocol = protocol
         self.logged_out: list[str] = []
+        self.unconfirmed_logouts: list[str] = []
         attribute = {"redis": "redis_port", "http": "api_port", "grpc": "grpc_port"}[protocol]
         target = {
             "Protocol": protocol,
@@ -92,6 +93,7 @@ class Load:
         phase = {"Rate": rate, "Seconds": seconds, "Workers": workers, "Mix": mix, "Logouts": logouts}
         printed = json.loads(exchange_line(self.process, json.dumps(phase), seconds + DEADLINE_S))
         self.logged_out += printed["LoggedOut"]
+        self.unconfirmed_logouts += printed["Unconfirmed"]
         result = Result(Counter(printed["Outcomes"]), printed["Goodput"])
         print(f"offered {rate:,.0f}, goodput {result.goodput:,.0f}: {printed['Goodput']} {result.failures()}")
         return result

@@ -1,5 +1,6 @@
 """Disks stall or fail, and no process crashes. No acknowledged write may be lost."""
 
+import json
 import re
 from contextlib import suppress
 
@@ -107,6 +108,31 @@ def test_writes_to_uncached_sessions_delay_no_logout(binaries, tmp_path):
             assert "has a stalled disk" in run(*cluster.command, "doctor", status=None)
             set_disks(hosts, Disk.HEALTHY)
             assert all(map(sessions.check, frozen))
+
+
+def test_logouts_outlast_a_stall_of_reads(binaries, tmp_path):
+    with Cluster(binaries, tmp_path, eu=3) as cluster:
+        hosts = Region(cluster).hosts
+        cluster.start()
+        keys = [f"sess:{number:032}" for number in range(6)]
+        with cluster.nodes[0].connect() as client:
+            for key in keys:
+                client.text("SET", key, json.dumps({"cookie": {}, "passport": {"user": key}}), "EX", 3_600)
+        native = Load(cluster, "http", value_bytes=3_000)
+        native.log_in(8_000)
+        cluster.settle()
+        cluster.restart_together(binaries)
+        for node in cluster.nodes:
+            with node.connect() as client:
+                assert all(client.text("GET", key) for key in keys)
+        set_disks(hosts, Disk.FROZEN)
+        assert native.run(2, 1, workers=1, mix={"read": 1}, logouts=True).failures("logout"), "these must be uncached"
+        # Only the session lists of these users are uncached.
+        with cluster.nodes[0].connect() as client:
+            assert client.pipeline([("DEL", key) for key in keys]) == [1] * len(keys)
+        set_disks(hosts, Disk.HEALTHY)
+        native.logged_out += native.unconfirmed_logouts
+        wait_until("the logouts are applied", lambda: not any(map(native.undone_logouts, cluster.nodes)))
 
 
 def test_one_write_reveals_the_stall_of_an_idle_region(binaries, tmp_path):

@@ -40,6 +40,8 @@ type Result struct {
 	// The successful requests, by the second of their response.
 	Goodput   []int
 	LoggedOut []string
+	// The sessions whose logouts have failed.
+	Unconfirmed []string
 }
 
 type request struct {

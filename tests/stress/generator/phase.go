@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"time"
 )
 
@@ -26,12 +27,17 @@ type phaseState struct {
 	inFlight  map[string]int
 	goodput   []int
 	loggedOut []string
+	// The logouts that were sent and have not succeeded.
+	unconfirmed []string
 }
 
 func (p *phaseState) send(send client, operation string, deadline time.Time, then func()) {
 	p.mutex.Lock()
 	r := request{operation, p.choose(operation), deadline}
 	p.inFlight[operation]++
+	if operation == "logout" {
+		p.unconfirmed = append(p.unconfirmed, r.session)
+	}
 	p.mutex.Unlock()
 	send(r, func(created string, err error) {
 		p.record(r, created, err)
@@ -53,6 +59,7 @@ func (p *phaseState) record(r request, created string, err error) {
 		name = string(reason)
 	case r.operation == "logout":
 		p.loggedOut = append(p.loggedOut, r.session)
+		p.unconfirmed = slices.DeleteFunc(p.unconfirmed, func(session string) bool { return session == r.session })
 	case r.operation == "login":
 		p.addUser(created)
 	}
@@ -116,12 +123,12 @@ func (p *phaseState) result(sinceLastRequest time.Duration) (Result, bool) {
 	for outcome, count := range p.outcomes {
 		outcomes[outcome.operation+" "+outcome.name] += count
 	}
-	return Result{outcomes, p.goodput, p.loggedOut}, true
+	return Result{outcomes, p.goodput, p.loggedOut, slices.Clone(p.unconfirmed)}, true
 }
 
 func runPhase(g *generator, phase Phase) Result {
 	g.client(max(0, phase.Workers-1))
-	p := phaseState{g, time.Now(), map[outcome]int{}, map[string]int{}, make([]int, int(phase.Seconds)), []string{}}
+	p := phaseState{g, time.Now(), map[outcome]int{}, map[string]int{}, make([]int, int(phase.Seconds)), []string{}, []string{}}
 	end := p.started.Add(time.Duration(phase.Seconds * float64(time.Second)))
 	logoutsSent := make(chan struct{})
 	go func() {

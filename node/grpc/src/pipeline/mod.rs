@@ -180,9 +180,10 @@ where
         let meter = self.memory_meter.as_deref();
         let requests_max = meter.map_or(1, |_| self.handler.pipeline_size_and_request_limits().1);
         let has_spare_memory = || meter.is_some_and(|meter| meter.account().has_spare_memory());
+        let is_blocked = self.is_blocked_by_disk();
         let mut read_bytes = 0;
         while let Some(requests) = &mut self.request_stream {
-            if !self.unstarted_requests.has_room(requests_max, has_spare_memory) {
+            if !self.unstarted_requests.has_room(requests_max, is_blocked, has_spare_memory) {
                 // Another node has admitted its requests, and sends only those whose clients still wait.
                 if meter.is_some() {
                     self.unstarted_requests.record_full(now);
@@ -206,12 +207,24 @@ where
                 }
             }
         }
+        if is_blocked {
+            self.unstarted_requests.promote_logouts();
+        }
         Ok(())
+    }
+
+    fn is_blocked_by_disk(&self) -> bool {
+        let engine = &self.handler.coordinator.engine;
+        !self.in_flight_requests.is_empty()
+            && !self.unstarted_requests.is_empty()
+            && (engine.is_disk_stalled() || engine.are_reads_stalled())
     }
 
     /// Returns whether the oldest queued request may start or be rejected now.
     fn may_take_next_request(&self, in_flight_max: usize, now: Duration) -> bool {
         let queue = &self.unstarted_requests;
+        // Logouts have their own places, because the other requests may be waiting for a stalled disk.
+        let in_flight_max = if queue.is_oldest_a_logout() { 2 * in_flight_max } else { in_flight_max };
         if queue.is_empty() || self.in_flight_requests.len() >= in_flight_max {
             return false;
         }

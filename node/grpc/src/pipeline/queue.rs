@@ -12,7 +12,7 @@ use sojourn_base::transport::{BufferMemoryGuard, StreamMemoryTracker};
 use sojourn_proto::session::v1 as pb;
 use sojourn_service::internal::admission::BACKLOG_TIMEOUT_DIVISOR;
 
-/// Beyond this size, further messages are read only for their timeouts. Flow control then slows the client down.
+/// Beyond this size, messages are read only with spare memory. Flow control then slows the client down.
 const READ_AHEAD_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Default)]
@@ -22,6 +22,8 @@ pub(super) struct RequestQueue {
     request_count: usize,
     message_bytes: usize,
     unread: Option<UnreadMessages>,
+    /// Whether [`Self::promote_logouts`] may find any.
+    has_new_logouts: bool,
 }
 
 /// The messages that may be waiting in the flow-control window, because the queue had no room for them.
@@ -47,6 +49,10 @@ pub(super) struct DequeuedRequest {
     pub(super) memory_guard: Option<Arc<BufferMemoryGuard>>,
 }
 
+fn is_logout(request: &pb::PipelineCall) -> bool {
+    matches!(request.call, Some(pb::pipeline_call::Call::Revoke(_)))
+}
+
 impl RequestQueue {
     pub(super) fn is_empty(&self) -> bool {
         self.messages.is_empty()
@@ -57,12 +63,41 @@ impl RequestQueue {
         self.messages.front().map(|message| message.arrived_at)
     }
 
-    /// Returns whether another message may be read. Requests with a timeout are read ahead for as long as the node
-    /// `has_spare_memory`, because their wait is unknown until then.
-    pub(super) fn has_room(&self, requests_max: usize, has_spare_memory: impl FnOnce() -> bool) -> bool {
+    /// Returns whether another message may be read. While the node `has_spare_memory`, it reads ahead to learn how long
+    /// requests with a timeout wait, and to find the logouts of a stream that `is_blocked`.
+    pub(super) fn has_room(
+        &self,
+        requests_max: usize,
+        is_blocked: bool,
+        has_spare_memory: impl FnOnce() -> bool,
+    ) -> bool {
         let newest = self.messages.back().and_then(|message| message.requests.as_slice().last());
         self.request_count < requests_max && self.message_bytes < READ_AHEAD_BYTES_MAX
-            || newest.is_some_and(|request| request.timeout_ms > 0) && has_spare_memory()
+            || (is_blocked || newest.is_some_and(|request| request.timeout_ms > 0)) && has_spare_memory()
+    }
+
+    /// Moves the logouts ahead of all other requests.
+    pub(super) fn promote_logouts(&mut self) {
+        if !std::mem::take(&mut self.has_new_logouts) {
+            return;
+        }
+        let mut promoted = VecDeque::new();
+        for message in &mut self.messages {
+            if message.requests.as_slice().iter().any(is_logout) {
+                let (logouts, others): (Vec<_>, Vec<_>) = message.requests.by_ref().partition(is_logout);
+                let encoded_bytes =
+                    if others.is_empty() { std::mem::take(&mut message.encoded_bytes) } else { 0 };
+                message.requests = others.into_iter();
+                promoted.push_back(QueuedMessage {
+                    requests: logouts.into_iter(),
+                    arrived_at: message.arrived_at,
+                    encoded_bytes,
+                    memory_guard: message.memory_guard.clone(),
+                });
+            }
+        }
+        promoted.extend(self.messages.drain(..).filter(|message| message.requests.len() > 0));
+        self.messages = promoted;
     }
 
     /// Records that reading has stopped for lack of room.
@@ -90,6 +125,7 @@ impl RequestQueue {
         let late_unread = self.unread.as_ref().filter(|unread| unread.are_late_until.is_some());
         let arrived_at = late_unread.map_or(now, |unread| unread.since);
         self.request_count += requests.len();
+        self.has_new_logouts |= requests.iter().any(is_logout);
         let encoded_bytes = meter.map_or(0, StreamMemoryTracker::last_message_bytes);
         self.message_bytes += encoded_bytes;
         let memory_guard = meter.map(|meter| Arc::new(meter.count_last_message_as_buffered()));
@@ -110,7 +146,7 @@ impl RequestQueue {
 
     pub(super) fn is_oldest_a_logout(&self) -> bool {
         let oldest = self.messages.front().and_then(|message| message.requests.as_slice().first());
-        matches!(oldest, Some(pb::PipelineCall { call: Some(pb::pipeline_call::Call::Revoke(_)), .. }))
+        oldest.is_some_and(is_logout)
     }
 
     pub(super) fn pop(&mut self, now: Duration) -> Option<DequeuedRequest> {
@@ -146,11 +182,11 @@ mod tests {
         queue.push(vec![get(1_000), get(1_200), get(0), logout], Duration::ZERO, None);
         queue.push(Vec::new(), Duration::ZERO, None);
         queue.push(vec![get(1_000)], Duration::from_millis(100), None);
-        assert!(queue.has_room(6, || false) && !queue.has_room(5, || false));
+        assert!(queue.has_room(6, false, || false) && !queue.has_room(5, false, || false));
         let popped = std::iter::from_fn(|| queue.pop(Duration::from_millis(300)));
         let verdicts: Vec<bool> = popped.map(|request| request.has_waited_too_long).collect();
         assert_eq!(verdicts, [true, false, false, false, false]);
-        assert!(queue.is_empty() && queue.has_room(1, || false));
+        assert!(queue.is_empty() && queue.has_room(1, false, || false));
     }
 
     fn reads(timeout_ms: u32) -> Vec<pb::PipelineCall> {
@@ -162,12 +198,29 @@ mod tests {
     }
 
     #[test]
-    fn spare_memory_is_used_only_for_requests_with_a_timeout() {
+    fn spare_memory_is_used_only_for_timeouts_and_blocked_streams() {
         let mut queue = RequestQueue::default();
         queue.push(reads(0), Duration::ZERO, None);
-        assert!(!queue.has_room(1, || true));
+        assert!(!queue.has_room(1, false, || true) && queue.has_room(1, true, || true));
         queue.push(reads(1_000), Duration::ZERO, None);
-        assert!(queue.has_room(1, || true) && !queue.has_room(1, || false));
+        assert!(queue.has_room(1, false, || true) && !queue.has_room(1, false, || false));
+    }
+
+    #[test]
+    fn promoted_logouts_go_first_and_the_rest_keeps_its_order() {
+        let request = |id| {
+            let call =
+                if id % 2 == 0 { Call::Revoke(Default::default()) } else { Call::Get(Default::default()) };
+            pb::PipelineCall { id, call: Some(call), ..Default::default() }
+        };
+        let mut queue = RequestQueue::default();
+        for ids in [&[1, 2, 3][..], &[4], &[5]] {
+            queue.push(ids.iter().copied().map(request).collect(), Duration::ZERO, None);
+        }
+        queue.promote_logouts();
+        let order: Vec<u64> = std::iter::from_fn(|| Some(queue.pop(Duration::ZERO)?.request.id)).collect();
+        assert_eq!(order, [2, 4, 1, 3, 5]);
+        assert!(queue.is_empty() && queue.has_room(1, false, || false));
     }
 
     /// Returns whether a request that is read at `read_ms` is late after another `wait_ms`.

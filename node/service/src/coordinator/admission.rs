@@ -1,6 +1,7 @@
 //! Admission control: readiness checks, the in-flight limit and request deadlines.
 
 use std::future::Future;
+use std::pin::pin;
 use std::time::Duration;
 
 use sojourn_base::status::{Failure, Reason};
@@ -12,6 +13,9 @@ use super::{AttemptResult, Deadline, RequestCoordinator, RequestedSession, Resum
 /// for one round trip between regions.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
 
+/// How much longer a logout runs each time that it finds the disk stalled.
+const STALLED_LOGOUT_EXTENSION: Duration = Duration::from_secs(5);
+
 /// The number of in-flight slots, beyond `api.calls_max`, that only logouts may use.
 pub(super) const LOGOUT_SLOT_COUNT: u32 = 1_024;
 
@@ -21,6 +25,10 @@ pub(crate) enum RequestPriority {
     Normal,
     /// A rejected logout leaves a session usable, so an overload of other requests must not cause that.
     Logout,
+}
+
+fn deadline_exceeded() -> Failure {
+    Failure::new(Reason::TimedOut, "the deadline was exceeded; a write may have been applied")
 }
 
 impl RequestCoordinator {
@@ -34,6 +42,32 @@ impl RequestCoordinator {
         handler: impl FnOnce(Deadline) -> Outcome,
     ) -> Result<T, Failure> {
         self.run_with_priority(RequestPriority::Normal, timeout, handler).await
+    }
+
+    /// Like [`Self::run_with_priority`], but a logout outlasts its deadline while the disk does not return records.
+    /// Canceling it would leave the session valid after the stall. If the client gives up, the front end continues it.
+    pub(crate) async fn run_through_read_stall<T, Outcome: Future<Output = Result<T, Failure>>>(
+        &self,
+        priority: RequestPriority,
+        timeout: Option<Duration>,
+        handler: impl FnOnce(Deadline) -> Outcome,
+    ) -> Result<T, Failure> {
+        let _slot = self.acquire_in_flight_slot(priority)?;
+        let deadline = Deadline::after(timeout, &self.config, &*self.env.clock);
+        let mut work = pin!(handler(deadline));
+        let mut wait = deadline.remaining(&*self.env.clock);
+        let mut was_stalled = false;
+        loop {
+            if let Ok(result) = tokio::time::timeout(wait, &mut work).await {
+                return result;
+            }
+            let is_stalled = priority == RequestPriority::Logout && self.engine.are_reads_stalled();
+            // After the stall, the logout needs time for its remaining reads.
+            if !std::mem::replace(&mut was_stalled, is_stalled) && !is_stalled {
+                return Err(deadline_exceeded());
+            }
+            wait = STALLED_LOGOUT_EXTENSION;
+        }
     }
 
     /// Runs a request like [`Self::run_with_in_flight_slot`], but with the given priority.
@@ -93,12 +127,8 @@ impl RequestCoordinator {
         handler: impl FnOnce(Deadline) -> Outcome,
     ) -> Result<T, Failure> {
         let deadline = Deadline::after(timeout, &self.config, &*self.env.clock);
-        tokio::time::timeout(deadline.remaining(&*self.env.clock), handler(deadline)).await.unwrap_or_else(
-            |_| {
-                let message = "the deadline was exceeded; a write may have been applied";
-                Err(Failure::new(Reason::TimedOut, message))
-            },
-        )
+        let outcome = tokio::time::timeout(deadline.remaining(&*self.env.clock), handler(deadline)).await;
+        outcome.unwrap_or_else(|_| Err(deadline_exceeded()))
     }
 
     /// Checks that this node is ready to serve requests, or is drained and may forward the current request.

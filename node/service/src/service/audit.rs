@@ -31,7 +31,8 @@ impl SessionRequestService {
         work: impl FnOnce(Deadline) -> Work,
     ) -> Result<T, Failure> {
         let _in_flight = permit.caller().acquire_concurrent_request_permit(permit.priority())?;
-        Self::run_audited(permit, self.coordinator.run_with_priority(permit.priority(), timeout, work)).await
+        Self::run_audited(permit, self.coordinator.run_through_read_stall(permit.priority(), timeout, work))
+            .await
     }
 
     /// Runs `open`, which starts a change feed or export stream, and audits the outcome if the method

@@ -209,7 +209,7 @@ impl SessionRequestService {
     ) -> Result<T, Failure> {
         match admission {
             InFlightLimitMode::CountsTowardLimit => {
-                self.coordinator.run_with_priority(permit.priority(), timeout, work).await
+                self.coordinator.run_through_read_stall(permit.priority(), timeout, work).await
             }
             InFlightLimitMode::RetryOfAppliedWrite => self.coordinator.run_with_deadline(timeout, work).await,
         }

@@ -7,6 +7,8 @@ use super::shared::EngineShared;
 
 /// How long writes may wait before the disk counts as stalled.
 const DISK_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long reads must make no progress before logouts and merges stop waiting for them. Neighbors tolerate this delay.
+const READ_STALL_MIN: Duration = Duration::from_millis(200);
 
 impl Engine {
     /// Unstable. Returns whether the current log write is overdue, or a read that replicated writes wait for.
@@ -17,6 +19,19 @@ impl Engine {
         let reads = self.shared.disk_read_queue.lock();
         is_log_stalled
             || reads.delays_merges && reads.stalled_for(self.shared.env.clock.monotonic()) > DISK_WAIT_MAX
+    }
+
+    /// Unstable. Returns whether reads of uncached records have stopped making progress.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn are_reads_stalled(&self) -> bool {
+        self.shared.disk_read_queue.lock().stalled_for(self.shared.env.clock.monotonic()) >= READ_STALL_MIN
+    }
+
+    /// Unstable. Waits until [`Self::are_reads_stalled`].
+    #[doc(hidden)]
+    pub async fn wait_for_read_stall(&self) {
+        self.shared.wait_for_read_stall().await;
     }
 
     /// Unstable. Waits until the disk has completed or failed a new write. An idle node notices a stall only this way.
@@ -43,6 +58,16 @@ impl Engine {
 }
 
 impl EngineShared {
+    pub(super) async fn wait_for_read_stall(&self) {
+        loop {
+            let stalled_for = self.disk_read_queue.lock().stalled_for(self.env.clock.monotonic());
+            if stalled_for >= READ_STALL_MIN {
+                return;
+            }
+            tokio::time::sleep(READ_STALL_MIN - stalled_for).await;
+        }
+    }
+
     pub(super) async fn time_log_write<T>(&self, write: impl Future<Output = T>) -> T {
         *self.log_write_started_at.lock() = Some(self.env.clock.monotonic());
         let outcome = write.await;

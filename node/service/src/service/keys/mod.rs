@@ -24,6 +24,7 @@ mod accounting;
 mod admission;
 mod attempt;
 pub(crate) mod commands;
+mod ended_logins;
 mod forwarding;
 mod imported_logins;
 mod key_state;
@@ -56,6 +57,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::RequestCounters;
+use sojourn_base::transport::LogoutTasks;
 use sojourn_model::session::{Key, SessionLimits};
 use sojourn_replication::Replication;
 use tokio::sync::{Semaphore, watch};
@@ -133,12 +135,14 @@ pub struct RedisKeyService {
     has_admitted_clients: AtomicBool,
     /// The commands that wait for their owners. They have no in-flight slots here.
     forwarded_command_count: AtomicUsize,
+    stalled_logouts: LogoutTasks,
 }
 
 impl RedisKeyService {
     pub(super) fn new(parts: RedisKeyServiceDependencies) -> Arc<Self> {
         let keys = Arc::new(Self {
             key_locks: KeyLockTable::new(parts.coordinator.env.clock.clone()),
+            stalled_logouts: LogoutTasks::new(parts.coordinator.env.spawn.clone()),
             coordinator: parts.coordinator,
             replication: parts.replication,
             id_cipher: parts.id_cipher,

@@ -14,6 +14,7 @@ use sojourn_model::command::{Command, RedisKeyAction, RedisKeyCreationCause, Red
 use sojourn_model::session::{AuthState, Key, Partition, ReplicaId, SessionView};
 use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner, PartitionOwnershipView};
 
+use super::ended_logins::EndedLogin;
 use super::locks::{KeyLockGuard, LockHolder, LockOutcome, LockPhase};
 use super::moved_logins::MovedLogin;
 use super::owner_messages::{
@@ -278,7 +279,8 @@ impl RedisKeyService {
                 )
                 .await?;
             let is_logout = deletes_key(&write) && !renamed_keys.contains(key);
-            ended_logins.extend(ended_login.map(|auth| (*key, auth, is_logout.then(|| record.clone()))));
+            let logged_out_record = is_logout.then(|| record.clone());
+            ended_logins.extend(ended_login.map(|auth| EndedLogin { key: *key, auth, logged_out_record }));
             commands.push((*key, Command::WriteRedisKey(write)));
         }
         drop(records);
@@ -298,11 +300,8 @@ impl RedisKeyService {
         if commands.len() < keys.len() {
             keys.iter().for_each(|key| self.make_reply_wait_for_last_write(*key, &mut unacknowledged));
         }
-        for (key, auth, logged_out_record) in ended_logins {
-            if let Some(record) = logged_out_record {
-                self.coordinator.end_renamed_keys(key, &record).await;
-            }
-            Box::pin(self.coordinator.remove_key_from_session_list(namespace, key, &auth, deadline)).await;
+        if !ended_logins.is_empty() {
+            self.record_ended_logins(namespace, ended_logins, deadline).await;
         }
         // The writes are applied, so other transactions need not wait for the acknowledgments. A part of a larger commit
         // may be resent, however, and the resend of a transaction that had read it could then not recognize the record.

@@ -153,7 +153,7 @@ impl EngineShared {
                     let load = self.load_record(entry.key, evictions_before_disk_read);
                     tokio::select! {
                         biased;
-                        () = self.wait_for_read_stall() => may_postpone = true,
+                        () = self.wait_until_merges_are_postponed() => may_postpone = true,
                         // The reads ahead only fill the cache. An error recurs when its own entry is applied.
                         (record, _) = join(load, read_ahead) => loaded = Some(record?),
                     }

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use futures::future::join_all;
 use sojourn_model::session::{DecodeError, Key, Session};
@@ -16,20 +15,12 @@ use crate::engine::error::EngineError;
 use crate::engine::partition::LoadedRecord;
 use crate::engine::shared::{EngineShared, SharedPartitionState};
 
-/// How long reads must make no progress before merges are postponed. Neighbors tolerate this delay.
-const READ_STALL_MIN: Duration = Duration::from_millis(200);
 const CONCURRENT_LOADS_MAX: usize = 32;
 
 impl EngineShared {
     /// Once this returns, the caller must postpone its merge.
-    pub(super) async fn wait_for_read_stall(&self) {
-        loop {
-            let stalled_for = self.disk_read_queue.lock().stalled_for(self.env.clock.monotonic());
-            if stalled_for >= READ_STALL_MIN {
-                break;
-            }
-            tokio::time::sleep(READ_STALL_MIN - stalled_for).await;
-        }
+    pub(super) async fn wait_until_merges_are_postponed(&self) {
+        self.wait_for_read_stall().await;
         self.disk_read_queue.lock().delays_merges = true;
     }
 

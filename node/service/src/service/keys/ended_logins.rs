@@ -1,0 +1,43 @@
+//! Updates the global partition after a commit has ended logins.
+
+use bytes::Bytes;
+use futures::FutureExt;
+use sojourn_model::session::{AuthState, Key};
+
+use super::RedisKeyService;
+use crate::coordinator::Deadline;
+
+pub(super) struct EndedLogin {
+    pub(super) key: Key,
+    pub(super) auth: AuthState,
+    /// The record before its logout, or `None` if the login has moved or was replaced.
+    pub(super) logged_out_record: Option<Bytes>,
+}
+
+impl RedisKeyService {
+    /// This can need uncached records. If the disk does not return them, it continues without the commit, whose timeout
+    /// would otherwise cancel it and fail a logout that has taken effect.
+    pub(super) async fn record_ended_logins(
+        &self,
+        namespace: &str,
+        logins: Vec<EndedLogin>,
+        deadline: Deadline,
+    ) {
+        let coordinator = self.coordinator.clone();
+        let namespace = namespace.to_owned();
+        let record = async move {
+            for EndedLogin { key, auth, logged_out_record } in logins {
+                if let Some(record) = logged_out_record {
+                    coordinator.end_renamed_keys(key, &record).await;
+                }
+                coordinator.remove_key_from_session_list(&namespace, key, &auth, deadline).await;
+            }
+        };
+        let mut record = record.boxed();
+        tokio::select! {
+            biased;
+            () = &mut record => {}
+            () = self.coordinator.engine.wait_for_read_stall() => drop(self.stalled_logouts.run(record, None)),
+        }
+    }
+}
