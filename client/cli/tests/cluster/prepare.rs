@@ -81,7 +81,8 @@ fn nodes_on_one_host_get_different_ports() {
     let workstation = Workstation::new();
     workstation.prepare("eu/a=127.0.0.1:7001 eu/b=localhost:6380 eu/c=other.example");
     workstation.prepare("eu/d=127.0.0.1:7004");
-    let operations_addresses = ["a", "b", "c", "d"].map(|node| workstation.config(node).api.health_listen);
+    let operations_addresses =
+        ["a", "b", "c", "d"].map(|node| workstation.config(node).api.health_listen.clone());
     assert_eq!(operations_addresses, [7081, 7082, 7081, 7083].map(|port| format!("127.0.0.1:{port}")));
     let listen = ["a", "b", "c", "d"].map(|node| workstation.config(node).redis.released.listen);
     assert_eq!(listen, ["0.0.0.0:6379", "0.0.0.0:6381", "0.0.0.0:6379", "0.0.0.0:6382"]);
