@@ -30,8 +30,10 @@ def cpu_quota(pid: int, cores: float) -> Iterator[None]:
         (group / "cgroup.procs").write_text(str(pid))
         yield
     finally:
-        with suppress(ProcessLookupError):
-            (own / "cgroup.procs").write_text(str(pid))
+        # Redis may have forked.
+        while members := (group / "cgroup.procs").read_text().split():
+            with suppress(ProcessLookupError):
+                (own / "cgroup.procs").write_text(members[0])
         group.rmdir()
 
 
