@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
+use std::ops::Range;
 
 const SECTOR_BYTES: u64 = 4 << 10;
 /// More in one read suggest an outage of the device, after which the data may be back.
@@ -30,11 +31,18 @@ pub fn drop_cached_pages(file: &File) -> io::Result<()> {
 }
 
 /// Fills `buffer`, with zeros for a few unreadable sectors. The caller's checksums then report them as corruption.
-pub(super) fn read_around_bad_sectors(file: &File, mut offset: u64, mut buffer: &mut [u8]) -> io::Result<()> {
+///
+/// Returns whether the device has reported an error.
+pub(super) fn read_around_bad_sectors(
+    file: &File,
+    mut offset: u64,
+    mut buffer: &mut [u8],
+) -> io::Result<bool> {
     let error = match read_at(file, offset, buffer) {
         Err(error) if is_device_error(&error) => error,
-        result => return result,
+        result => return result.map(|()| false),
     };
+    let unallocated = unallocated_ranges(file);
     let mut bad_sectors = 0;
     while !buffer.is_empty() {
         let length = buffer.len().min((SECTOR_BYTES - offset % SECTOR_BYTES) as usize);
@@ -44,6 +52,10 @@ pub(super) fn read_around_bad_sectors(file: &File, mut offset: u64, mut buffer: 
             match read_at(file, offset, sector) {
                 Ok(()) => break,
                 Err(other) if !is_device_error(&other) => return Err(other),
+                Err(_) if unallocated.iter().any(|range| range.contains(&offset)) => {
+                    sector.fill(0);
+                    break;
+                }
                 Err(_) if bad_sectors == BAD_SECTORS_MAX || !has_readable_sector(file)? => return Err(error),
                 Err(_) => sector.fill(0),
             }
@@ -53,7 +65,25 @@ pub(super) fn read_around_bad_sectors(file: &File, mut offset: u64, mut buffer: 
         buffer = rest;
     }
     sojourn_base::warn!(bad_sectors, "the disk returned a read error; replace it");
-    Ok(())
+    Ok(true)
+}
+
+/// Returns the ranges that have no place on the disk, and therefore no synced data.
+///
+/// After a failed write, ext4 can fail all reads of such a range until it is mounted again, and then returns zeros.
+#[cfg(target_os = "linux")]
+fn unallocated_ranges(file: &File) -> Vec<Range<u64>> {
+    // If the file system cannot list them, they count as bad sectors.
+    let extents = fiemap::Fiemap::new(file).map_while(Result::ok);
+    extents
+        .filter(|extent| extent.fe_flags.contains(fiemap::FiemapExtentFlags::DELALLOC))
+        .map(|extent| extent.fe_logical..extent.fe_logical.saturating_add(extent.fe_length))
+        .collect()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn unallocated_ranges(_: &File) -> Vec<Range<u64>> {
+    Vec::new()
 }
 
 fn has_readable_sector(file: &File) -> io::Result<bool> {

@@ -27,6 +27,7 @@ pub(super) struct ExtentReader {
     file: Option<File>,
     pub(super) file_bytes: u64,
     buffer: Vec<u8>,
+    has_read_error: bool,
 }
 
 impl ExtentReader {
@@ -34,7 +35,7 @@ impl ExtentReader {
         let open = || {
             let file = path.try_exists()?.then(|| File::open(path)).transpose()?;
             let file_bytes = file.as_ref().map(File::metadata).transpose()?.map_or(0, |it| it.len());
-            Ok(Self { file, file_bytes, buffer: Vec::new() })
+            Ok(Self { file, file_bytes, buffer: Vec::new(), has_read_error: false })
         };
         open().map_err(io_error_mapper("opening the database file"))
     }
@@ -51,7 +52,7 @@ impl ExtentReader {
         beyond.fill(0);
         if let Some(file) = &self.file {
             let read = read_around_bad_sectors(file, offset, within);
-            read.map_err(io_error_mapper("reading the database file"))?;
+            self.has_read_error |= read.map_err(io_error_mapper("reading the database file"))?;
         }
         Ok(&self.buffer)
     }
@@ -71,6 +72,10 @@ pub(super) fn verify(directory: &Path, last_synced: u64) -> Result<(), StoreErro
         log.replay(from, |intact| {
             is_found |= KeyList::find_all(intact).any(|(list, _)| list.number == last_synced);
         })?;
+        // sled reads whole extents, and would discard the synced start of one whose unsynced end is unreadable.
+        if log.reader.has_read_error {
+            return Err(corruption("its file has unreadable sectors".to_owned()));
+        }
         if is_found {
             return Ok(());
         }
