@@ -1,6 +1,8 @@
 """Disks stall or fail, and no process crashes. No acknowledged write may be lost."""
 
 import json
+import os
+import random
 import re
 from contextlib import suppress
 
@@ -135,6 +137,31 @@ def test_logouts_outlast_a_stall_of_reads(binaries, tmp_path):
         wait_until("the logouts are applied", lambda: not any(map(native.undone_logouts, cluster.nodes)))
 
 
+def test_redis_logouts_of_uncached_sessions_outlast_a_stall(binaries, tmp_path):
+    with Cluster(binaries, tmp_path, eu=3) as cluster:
+        hosts = Region(cluster).hosts
+        cluster.start()
+        sessions = [f"sess:{number:032}" for number in range(30)]
+        locks = [f"lock:{number}" for number in range(9)]
+        with cluster.nodes[0].connect() as client:
+            for key in sessions + locks:
+                client.text("SET", key, json.dumps({"cookie": {}, "passport": {"user": key}}), "EX", 3_600)
+        Load(cluster, "http", value_bytes=3_000).log_in(8_000)
+        cluster.settle()
+        cluster.restart_together(binaries)
+        set_disks(hosts, Disk.FROZEN)
+        with cluster.nodes[0].connect() as client:
+            deletes = [("DEL", key) for key in locks + sessions[2:]]
+            replies = client.pipeline([*deletes, ("MULTI",), ("DEL", sessions[0]), ("DEL", sessions[1]), ("EXEC",)])
+            # Reading the database at startup has cached a few keys.
+            held_locks = [key for key, reply in zip(locks, replies, strict=False) if reply != 1]
+            assert held_locks and "continues" in replies[-1].text
+        set_disks(hosts, Disk.HEALTHY)
+        with cluster.nodes[1].connect() as client:
+            wait_until("the logouts are applied", lambda: not any(client.pipeline([("GET", it) for it in sessions])))
+            assert all(client.pipeline([("GET", key) for key in held_locks]))
+
+
 def test_one_write_reveals_the_stall_of_an_idle_region(binaries, tmp_path):
     """Only the replicas of the write notice the stall by themselves."""
     with Cluster(binaries, tmp_path, eu=7) as cluster:
@@ -222,6 +249,22 @@ def test_peers_replace_a_bad_sector(binaries, tmp_path, faulty, files):
             sessions.wait_until_served(host.node)
 
 
+def test_bad_sector_behind_the_synced_data_loses_nothing(binaries, tmp_path):
+    with Cluster(binaries, tmp_path, eu=1) as cluster:
+        (host,) = Region(cluster).hosts
+        sessions = Sessions()
+        sessions.write(cluster.start().nodes[0], range(100))
+        host.node.stop()
+        database = host.node.directory / "data/segments/db"
+        size = database.stat().st_size
+        os.truncate(database, size + 10_000)
+        host.shim.set_bad_sector(database, size + 9_000)
+        host.node.start(binaries)
+        wait_for_log(host.node, "repaired the database")
+        assert "without any loss" in host.node.log.read_text()
+        sessions.wait_until_served(host.node)
+
+
 @pytest.mark.parametrize("is_killed", [False, True], ids=["restarting", "killed"])
 @pytest.mark.parametrize("victim", ["log", "database"])
 def test_page_cache_hides_no_failed_fsync(binaries, tmp_path, victim, is_killed):
@@ -254,6 +297,9 @@ def test_page_cache_hides_no_failed_fsync(binaries, tmp_path, victim, is_killed)
         run("sync", "--file-system", data)
         run("dd", "if=/dev/zero", f"of={pool}/filler", "bs=1M", status=1)
         if victim == "log":
+            # Some kernels then fail all reads of the write, which is too long to count as a few bad sectors.
+            with node.connect() as client, suppress(OSError):
+                client("SET", "large", random.Random(0).randbytes(900_000))
             with pytest.raises(AssertionError):
                 log_in()
         wait_for_log(node, "will restart itself")
@@ -264,6 +310,7 @@ def test_page_cache_hides_no_failed_fsync(binaries, tmp_path, victim, is_killed)
             node.start(binaries)
         wait_for_log(node, "node is up", 2)
         node.wait_until_ready()
+        assert "lost records" not in node.log.read_text()
         log_in()
         node.stop()
         run("umount", data)

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use sojourn_base::env::{Environment, Rng};
 use sojourn_base::security::PasswordStore;
+use sojourn_base::status::Failure;
 use sojourn_base::transport::{ClientBufferBudget, ConnectionMemoryAccount};
 use sojourn_config::RedisConfig;
 use sojourn_service::access::{Caller, Role};
@@ -32,6 +33,7 @@ use super::protocol::{CommandLimits, Reply};
 use super::rules::{CurrentRules, KeyPrefixCounter};
 use super::script::{ScriptCache, ScriptConcurrencyLimiter};
 use super::stats::ServerInfoStats;
+use super::unfinished_logouts::UnfinishedLogouts;
 
 /// The number of logical databases. `SELECT` numbers them from 0.
 pub(super) const DATABASE_COUNT: u32 = 16;
@@ -66,6 +68,7 @@ pub(super) struct SharedServerState {
     /// Whether the node is closing its connections, or is about to.
     pub(super) is_moving_clients: AtomicBool,
     pub(super) announcements: Mutex<AnnouncementSchedule>,
+    pub(super) unfinished_logouts: UnfinishedLogouts,
 }
 
 impl SharedServerState {
@@ -245,11 +248,31 @@ impl ClientContext {
         &self,
         permit: &RequestPermit<'_>,
         names: impl IntoIterator<Item = Bytes>,
+        mode: (RedisKeyAccessMode, Option<RedisSlowPathReason>),
+        watched: &WatchedKeyVersions,
+        run: impl FnMut(&mut Transaction<'_>) -> CommandResult<T> + Send,
+    ) -> CommandResult<Option<T>> {
+        let names: BTreeSet<Bytes> = names.into_iter().chain(watched.keys().cloned()).collect();
+        let shared = &self.server_state;
+        // `WATCH` makes a logout conditional.
+        let logout_at_ms = (permit.is_logout() && watched.is_empty()).then(|| shared.env.clock.wall_ms());
+        let outcome = self.try_transaction(permit, names.iter().cloned().collect(), mode, watched, run).await;
+        outcome.map_err(|failure| match logout_at_ms {
+            Some(at_ms) => shared.unfinished_logouts.adopt(self, permit, &names, at_ms, failure),
+            None => failure,
+        })?
+    }
+
+    /// Like [`Self::run_transaction`], but a failed logout does not continue. `names` must be distinct, and
+    /// include the watched keys.
+    pub(super) async fn try_transaction<T: Send>(
+        &self,
+        permit: &RequestPermit<'_>,
+        names: Vec<Bytes>,
         (access, wait): (RedisKeyAccessMode, Option<RedisSlowPathReason>),
         watched: &WatchedKeyVersions,
         mut run: impl FnMut(&mut Transaction<'_>) -> CommandResult<T> + Send,
-    ) -> CommandResult<Option<T>> {
-        let names: BTreeSet<Bytes> = names.into_iter().chain(watched.keys().cloned()).collect();
+    ) -> Result<CommandResult<Option<T>>, Failure> {
         let mut result = Ok(None);
         let mut effects = CommitEffects::default();
         let mut charge = self.buffer_memory_account.track_memory(0);
@@ -294,12 +317,9 @@ impl ClientContext {
             effects = planner.commit_effects;
             decision
         };
-        self.server_state
-            .key_service
-            .execute_transaction(permit, names.into_iter().collect(), access, wait, decide)
-            .await?;
+        self.server_state.key_service.execute_transaction(permit, names, access, wait, decide).await?;
         self.apply_commit_effects(effects);
-        result
+        Ok(result)
     }
 
     /// Reads the current version of each named key and its shards, for `WATCH`. After this method returns,

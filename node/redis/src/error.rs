@@ -18,6 +18,19 @@ pub(super) fn fail_with_reply<T>(message: impl Into<String>) -> CommandResult<T>
     Err(Reply::Error(message.into()))
 }
 
+/// Returns whether the same command may succeed soon, on the same connection.
+pub(super) fn is_temporary(reason: Reason) -> bool {
+    matches!(
+        reason,
+        Reason::NotYet
+            | Reason::NoReplica
+            | Reason::Overloaded
+            | Reason::TimedOut
+            | Reason::TooManyCalls
+            | Reason::SessionIncomplete
+    )
+}
+
 /// Converts a failure of the request service to an error reply. The reply starts with a Redis error code,
 /// such as `NOPERM`, which clients use to classify the error.
 impl From<Failure> for Reply {
@@ -27,12 +40,7 @@ impl From<Failure> for Reply {
             Reason::NotGranted => "NOPERM",
             Reason::NamespaceFull => "OOM",
             Reason::ConsistencyNotReached => "NOREPLICAS",
-            Reason::NotYet
-            | Reason::NoReplica
-            | Reason::Overloaded
-            | Reason::TimedOut
-            | Reason::TooManyCalls
-            | Reason::SessionIncomplete => "TRYAGAIN",
+            reason if is_temporary(reason) => "TRYAGAIN",
             _ => "ERR",
         };
         let error = failure.into_error();

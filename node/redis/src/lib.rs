@@ -8,7 +8,7 @@
 //! | `address`, `stats` | Provide the data for Sentinel discovery and `INFO`. |
 //! | `protocol` | Parses commands and encodes replies. |
 //! | `commands` | Implements the commands. |
-//! | `client`, `sharded_command` | Run commands as transactions of the request service. |
+//! | `client`, `sharded_command`, `unfinished_logouts` | Run commands as transactions of the request service. |
 //! | `keyspace`, `rules`, `discards` | Map keys to records, and apply the logout rules. |
 //! | `script` | Runs Lua scripts. |
 //! | `channels`, `events` | Implement pub/sub and keyspace notifications. |
@@ -37,6 +37,7 @@ mod script;
 mod server;
 mod sharded_command;
 mod stats;
+mod unfinished_logouts;
 
 pub use listener::RedisListener;
 pub use server::{RedisServer, RedisServerDependencies};

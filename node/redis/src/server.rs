@@ -29,6 +29,7 @@ use super::protocol::CommandLimits;
 use super::rules::CurrentRules;
 use super::script::{ScriptCache, ScriptConcurrencyLimiter};
 use super::stats::ServerInfoStats;
+use super::unfinished_logouts::{UnfinishedLogouts, complete_logouts};
 
 /// How often the server checks the node's readiness, in addition to being notified of changes.
 const READINESS_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -112,6 +113,7 @@ impl RedisServer {
             verdicts,
             is_moving_clients: false.into(),
             announcements: parking_lot::Mutex::default(),
+            unfinished_logouts: UnfinishedLogouts::default(),
         };
         let server_state = Arc::new(shared);
         server_state.key_service.share_scripts(server_state.script_cache.clone());
@@ -135,6 +137,11 @@ impl RedisServer {
             "redis.broadcasts",
             &closed,
             receive_pubsub_broadcasts(self.server_state.clone()),
+        );
+        self.env.spawn.spawn_worker_until(
+            "redis.logouts",
+            &closed,
+            complete_logouts(self.server_state.clone()),
         );
         self.env.spawn.spawn_worker(
             "redis.expiries",

@@ -116,6 +116,21 @@ impl<'a> RequestPermit<'a> {
         self.method_name
     }
 
+    /// Unstable. Returns whether the request only ends sessions.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_logout(&self) -> bool {
+        self.priority == RequestPriority::Logout
+    }
+
+    /// Unstable. Returns a permit for continuing the same request after its response.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_continuation(&self) -> RequestPermit<'static> {
+        let caller = Cow::Borrowed(self.caller());
+        RequestPermit { caller, namespace: Cow::Borrowed(self.namespace()), ..*self }.into_owned()
+    }
+
     pub(super) fn priority(&self) -> RequestPriority {
         self.priority
     }

@@ -232,7 +232,8 @@ impl SupportService {
     ) -> Result<T, Failure> {
         let entry = self.begin_audit(method.name, namespace)?;
         let result =
-            Box::pin(self.service.coordinator.run_with_priority(method.priority, Some(TIMEOUT), work)).await;
+            Box::pin(self.service.coordinator.run_through_read_stall(method.priority, Some(TIMEOUT), work))
+                .await;
         // A reference that matches no session could be anything, such as a pasted session ID.
         let session = session.filter(|_| result.is_ok()).map(format_reference).unwrap_or_default();
         let entry = entry.map(|entry| AuditEntry { session, ..entry });

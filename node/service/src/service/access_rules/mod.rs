@@ -96,7 +96,7 @@ impl AccessRuleService {
             let entry = rules.apply(name, rule, coordinator.engine.trusted_wall_ms()?);
             Ok((self.write_rules(&before, rules, Some(&entry), deadline).await?, deadline))
         };
-        let written = coordinator.run_with_priority(permit.priority(), timeout, write).await;
+        let written = coordinator.run_through_read_stall(permit.priority(), timeout, write).await;
         // Audit before the wait, which the client may abandon.
         let audit_entry = audit_entry.map(|entry| AuditEntry { session: name.to_owned(), ..entry });
         caller.finish_audit(audit_entry, failure_reason(&written));

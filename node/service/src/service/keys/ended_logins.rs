@@ -26,10 +26,13 @@ impl RedisKeyService {
         let coordinator = self.coordinator.clone();
         let namespace = namespace.to_owned();
         let record = async move {
-            for EndedLogin { key, auth, logged_out_record } in logins {
-                if let Some(record) = logged_out_record {
-                    coordinator.end_renamed_keys(key, &record).await;
+            // These markers end sessions, so they must not wait for the lists.
+            for login in &logins {
+                if let Some(record) = &login.logged_out_record {
+                    coordinator.end_renamed_keys(login.key, record).await;
                 }
+            }
+            for EndedLogin { key, auth, .. } in logins {
                 coordinator.remove_key_from_session_list(&namespace, key, &auth, deadline).await;
             }
         };
