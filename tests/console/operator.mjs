@@ -84,4 +84,12 @@ async function showsPartition(browser, url) {
   await looks(browser, url, "bad");
 }
 
-await runScenario({ looks, showsPartition, operates });
+/** All nodes are ready, but reject writes. */
+async function showsStall(browser, url) {
+  const { page } = await open(browser, "desk", "light", url, "warn");
+  assert.match(await page.$eval("#health", (it) => it.textContent), /Region eu has a stalled disk\./);
+  if (screenshots) await page.screenshot({ path: path.join(screenshots, "stall.png") });
+  await page.close();
+}
+
+await runScenario({ looks, showsPartition, showsStall, operates });

@@ -3,8 +3,11 @@
 import pytest
 
 from tests.console.scenarios import scenario_runner
+from tests.faults.region import Region
 from tests.support.cluster import Cluster
+from tests.support.polling import wait_until
 from tests.support.processes import running
+from tests.support.shim import Disk
 
 
 @pytest.fixture(scope="module")
@@ -44,6 +47,20 @@ def test_every_size_and_color_scheme(in_browser):
 def test_network_partition_is_shown(in_browser, cluster, stack):
     stack.callback(cluster.cli, "link", "rejoin", "eu")
     in_browser("showsPartition")
+
+
+def test_header_names_a_shortage(binaries, tmp_path, pytestconfig):
+    with Cluster(binaries, tmp_path, eu=3) as cluster:
+        hosts = Region(cluster).hosts
+        in_browser = scenario_runner(cluster.start(), tmp_path, pytestconfig)
+        (cluster.data / "api-key").write_text(cluster.api_key)
+        for host in hosts:
+            host.shim.set_disk(Disk.STALLED)
+        cluster.call("eu", "Create", options={"durability": "DURABILITY_BUFFERED"})
+        wait_until("all report it", lambda: all(it.metric("sojourn_write_restriction") for it in cluster.nodes))
+        in_browser("showsStall")
+        for host in hosts:
+            host.shim.set_disk(Disk.HEALTHY)
 
 
 def test_login_explain_and_drain_by_keyboard(in_browser):

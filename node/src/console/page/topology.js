@@ -2,6 +2,8 @@
 
 // A link with more replication lag than this is shown as lagging.
 const LAG_MS_WARN = 5_000;
+// The start of a status warning about rejected requests.
+const STRESS_WARNING = /^(the node is overloaded|region .+? (is short of [a-z ]+|has a stalled disk))/;
 
 /** Nodes by region, sorted by region name. */
 export function regionsOf(cluster) {
@@ -83,6 +85,14 @@ export function linksOf(regions) {
   return names.flatMap((from, at) => names.slice(at + 1).map((to) => link(from, to, regions)));
 }
 
+/** One sentence for each reason why ready nodes reject requests. */
+function stressCauses(nodes) {
+  const causes = nodes.flatMap((node) =>
+    (node.status?.warnings ?? []).map((warning) => STRESS_WARNING.exec(warning)?.[0].replace("the node", `a node in ${node.region}`)),
+  );
+  return [...new Set(causes.filter(Boolean))].map((cause) => `${cause[0].toUpperCase()}${cause.slice(1)}.`);
+}
+
 /** The cluster's state, as a CSS class and one sentence for each cause. */
 export function summary(cluster) {
   const regions = regionsOf(cluster);
@@ -103,6 +113,7 @@ export function summary(cluster) {
     byLabel.set(label, [...(byLabel.get(label) ?? []), node.name]);
   }
   causes.push(...[...byLabel].map(([label, names]) => `${names.join(", ")}: ${label}.`));
+  causes.push(...stressCauses(cluster.nodes));
   if (causes.length === 0) {
     const degraded = links.filter((it) => it.state === "warn");
     causes.push(...degraded.map((it) => `Replication between ${it.from} and ${it.to} is degraded.`));
