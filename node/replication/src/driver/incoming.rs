@@ -25,7 +25,7 @@ use super::ReplicationContext;
 use super::link::LinkCloseReason;
 use super::outgoing::AckUrgency;
 use super::shedding::{PAUSE_AFTER_SHED_PART, may_end_sessions};
-use super::unapplied::{UnappliedEntries, fragment_bytes};
+use super::unapplied::{Turn, UnappliedEntries, fragment_bytes};
 use super::wire::{self, InboundFrame};
 use crate::batch::{BatchCodecParams, BatchLimits, DecodedBatch, LogBatchDecoder};
 use crate::core::{CoreInput, Event, RegionMessage};
@@ -225,7 +225,8 @@ impl ReplicationContext {
         let link_id = reader.link_id;
         let mut unapplied = UnappliedEntries::default();
         let mut urgency = AckUrgency::Immediate;
-        let mut bytes_since_yield = 0;
+        let mut decoding_turn = Turn::default();
+        let mut applying_turn = Turn::default();
         let mut pacing = RemotePacing::default();
         loop {
             // Only neighbors send the frames that must not overtake a batch.
@@ -237,6 +238,9 @@ impl ReplicationContext {
                     OrderedFrame::Batch(batch) => {
                         urgency = batch.urgency;
                         let batch = self.decode_batch(batch, decoder)?;
+                        if decoding_turn.ends_with(&batch.entries, part_bytes) {
+                            reader.read_during(tokio::task::yield_now()).await;
+                        }
                         let is_backlog = !unapplied.is_empty()
                             || is_remote
                                 && (fragment_bytes(&batch.entries) > part_bytes
@@ -254,10 +258,9 @@ impl ReplicationContext {
             } else if is_remote && let Some(delay) = self.remote_entry_delay(peer.replica, &mut pacing) {
                 reader.read_during(tokio::time::sleep(delay.min(RELAY_DELAY_MAX))).await;
             } else if let Some(part) = unapplied.pop_part(part_bytes) {
-                bytes_since_yield += fragment_bytes(&part.entries);
+                let must_yield = applying_turn.ends_with(&part.entries, part_bytes);
                 reader.read_during(self.apply_entries(peer.replica, link_id, part, Some(urgency))).await?;
-                if bytes_since_yield >= part_bytes {
-                    bytes_since_yield = 0;
+                if must_yield {
                     if is_remote {
                         let now = self.env.clock.monotonic();
                         let next_part_at = match self.sheds_writes_of(peer.replica) {
@@ -293,10 +296,6 @@ impl ReplicationContext {
             batch.entries.iter().filter(|entry| entry.has_replication_priority()).cloned().collect();
         let mut urgent = UnappliedEntries::default();
         urgent.push(DecodedBatch { relay: batch.relay, entries });
-        if fragment_bytes(&batch.entries) > REMOTE_PART_BYTES {
-            // Decoding it has used up this turn.
-            tokio::task::yield_now().await;
-        }
         while let Some(part) = urgent.pop_part(REMOTE_PART_BYTES) {
             self.apply_entries(peer, link_id, part, None).await?;
             if !urgent.is_empty() {

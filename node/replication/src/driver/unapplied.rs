@@ -8,6 +8,9 @@ use sojourn_storage::engine::LogEntry;
 
 use crate::batch::DecodedBatch;
 
+/// Small entries, such as touches, cost far more time than their size suggests.
+pub(super) const PART_ENTRIES_MAX: usize = 256;
+
 #[derive(Default)]
 pub(super) struct UnappliedEntries {
     /// Each batch has at least one entry left, and states whether to relay them.
@@ -31,12 +34,13 @@ impl UnappliedEntries {
         }
     }
 
-    /// Removes the oldest entries, up to the one that reaches `part_bytes` or ends its batch.
+    /// Removes the oldest entries, up to the one that reaches `part_bytes` or [`PART_ENTRIES_MAX`], or ends its batch.
     pub(super) fn pop_part(&mut self, part_bytes: usize) -> Option<DecodedBatch> {
         let (remaining, relay) = self.batches.front_mut()?;
         let mut part = DecodedBatch { relay: *relay, entries: Vec::new() };
         let mut bytes = 0;
         while bytes < part_bytes
+            && part.entries.len() < PART_ENTRIES_MAX
             && let Some(entry) = remaining.next()
         {
             bytes += entry.fragment.len();
@@ -52,4 +56,24 @@ impl UnappliedEntries {
 
 pub(super) fn fragment_bytes(entries: &[LogEntry]) -> usize {
     entries.iter().map(|entry| entry.fragment.len()).sum()
+}
+
+/// The entries that a link has handled since other tasks last ran.
+#[derive(Default)]
+pub(super) struct Turn {
+    bytes: usize,
+    entry_count: usize,
+}
+
+impl Turn {
+    /// Counts `entries`. If they complete a part, returns `true` and begins the next turn.
+    pub(super) fn ends_with(&mut self, entries: &[LogEntry], part_bytes: usize) -> bool {
+        self.bytes += fragment_bytes(entries);
+        self.entry_count += entries.len();
+        let is_over = self.bytes >= part_bytes || self.entry_count >= PART_ENTRIES_MAX;
+        if is_over {
+            *self = Self::default();
+        }
+        is_over
+    }
 }
