@@ -253,12 +253,14 @@ impl ClientContext {
         run: impl FnMut(&mut Transaction<'_>) -> CommandResult<T> + Send,
     ) -> CommandResult<Option<T>> {
         let names: BTreeSet<Bytes> = names.into_iter().chain(watched.keys().cloned()).collect();
+        let names = Vec::from_iter(names);
         let shared = &self.server_state;
         // `WATCH` makes a logout conditional.
-        let logout_at_ms = (permit.is_logout() && watched.is_empty()).then(|| shared.env.clock.wall_ms());
-        let outcome = self.try_transaction(permit, names.iter().cloned().collect(), mode, watched, run).await;
-        outcome.map_err(|failure| match logout_at_ms {
-            Some(at_ms) => shared.unfinished_logouts.adopt(self, permit, &names, at_ms, failure),
+        let logout =
+            (permit.is_logout() && watched.is_empty()).then(|| (names.clone(), shared.env.clock.wall_ms()));
+        let outcome = self.try_transaction(permit, names, mode, watched, run).await;
+        outcome.map_err(|failure| match logout {
+            Some((names, at_ms)) => shared.unfinished_logouts.adopt(self, permit, &names, at_ms, failure),
             None => failure,
         })?
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use sojourn_base::status::Failure;
-use sojourn_model::session::{Key, RedisKeyGeneration};
+use sojourn_model::session::{DecodeLimits, Key, RedisKeyGeneration, SessionView};
 use sojourn_service::service::keys::{KeyRequestContext, RedisKeyStatus, RedisKeyView};
 
 use super::content::{
@@ -149,6 +149,12 @@ impl<'r> KeyInTransaction<'r> {
     /// Returns the key's generation at the start of the transaction.
     pub(crate) fn stored_generation(&self) -> RedisKeyGeneration {
         self.stored_state.generation
+    }
+
+    /// Returns when the key's current generation was created, unless the key was absent.
+    pub(crate) fn created_at_ms(&self) -> Option<u64> {
+        let view = SessionView::open(self.stored_state.encoded_record_if_live?, &DecodeLimits::default());
+        Some(view.ok()?.created().wall_ms())
     }
 
     pub(crate) fn exists(&self) -> bool {

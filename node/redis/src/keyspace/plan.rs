@@ -206,9 +206,10 @@ impl WritePlanner<'_> {
             key.stored_state.status,
             RedisKeyStatus::Deleted | RedisKeyStatus::InvalidatedByLogoutOrRotation
         );
-        if key.exists()
+        if let Some(content) = key.content()
             && (is_logged_out || leaves_tombstone || spring::follows_logout(key))
-            && self.write_after_delete_rule(key.name, key.content()) == WriteAfterDeleteRule::Never
+            && content.write_after_delete_rule(key.name, &self.key_rules.prefixes)
+                == WriteAfterDeleteRule::Never
         {
             return Some(WriteAfterDeleteRule::Never);
         }
@@ -229,15 +230,6 @@ impl WritePlanner<'_> {
     fn is_final_spring_logout(&self, name: &[u8], content: &KeyContent<'_>) -> bool {
         spring::is_logged_out_session(name, content)
             && self.key_rules.prefixes.write_after_delete_rule(name) == WriteAfterDeleteRule::Never
-    }
-
-    fn write_after_delete_rule(&self, name: &[u8], content: Option<&KeyContent<'_>>) -> WriteAfterDeleteRule {
-        match content {
-            Some(KeyContent::String(value)) => {
-                self.key_rules.prefixes.write_after_delete_rule_for_value(name, value)
-            }
-            _ => self.key_rules.prefixes.write_after_delete_rule(name),
-        }
     }
 
     /// Plans the write for a key that still has content at the end of the transaction. The write either
@@ -317,7 +309,7 @@ impl WritePlanner<'_> {
         creation_cause: RedisKeyCreationCause,
         ttl_ms: Option<u64>,
     ) -> NewRedisKeyProperties {
-        let rule = self.write_after_delete_rule(key.name, Some(content));
+        let rule = content.write_after_delete_rule(key.name, &self.key_rules.prefixes);
         // This is only a statistic, so skip the key instead of waiting for the lock.
         if rule == WriteAfterDeleteRule::Always
             && !self.key_rules.prefixes.has_configured_after_delete_rule(key.name)
