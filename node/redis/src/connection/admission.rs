@@ -110,7 +110,7 @@ impl Connection {
         let server = &self.client_context.server_state;
         let timeout = server.key_service.settings().queue_timeout;
         let now = server.env.clock.monotonic();
-        self.pipeline.is_overloaded = backlog.has_shed_recently(now, timeout);
+        self.pipeline.prepare_turn(now, backlog.has_shed_recently(now, timeout));
         let Some(wait) = backlog.long_wait(now, timeout) else { return false };
         let is_late = self.may_batch_commands()
             && server.key_service.admission_gate().rejects_backlog(self.id, wait, timeout);

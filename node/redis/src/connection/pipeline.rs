@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use smallvec::SmallVec;
@@ -16,10 +17,14 @@ const QUEUED_REPLY_SEGMENTS_MAX: usize = 512;
 /// The lower limit on reply segments that applies while the node is saturated. More concurrency would only make
 /// the commands of every client time out, so further commands wait in the socket instead.
 const QUEUED_REPLY_SEGMENTS_MAX_WHILE_BUSY: usize = 16;
-/// The limit while late commands are rejected. A command that has started can no longer be rejected.
+/// The limit while replies are slow, or late commands are rejected. A command that has started can no longer be
+/// rejected, and a node with little CPU time would delay its leases and acknowledgments until it was evicted.
 const QUEUED_REPLY_SEGMENTS_MAX_WHILE_OVERLOADED: usize = 8;
 /// That limit applies only if the node has this many waiting requests. With fewer, its batches would be too small.
 const WAITING_REQUESTS_MIN_WHILE_OVERLOADED: usize = 256;
+/// A third of a lease. Replies count as slow for `SLOW_REPLY_MEMORY` after one has taken this long.
+const SLOW_REPLY_DELAY: Duration = Duration::from_millis(100);
+const SLOW_REPLY_MEMORY: Duration = Duration::from_secs(1);
 /// The maximum total size of a connection's queued replies and of the arguments of its in-flight commands, in
 /// bytes. No new command starts while the connection is at this limit.
 const QUEUED_REPLY_BYTES_MAX: usize = 4 << 20;
@@ -61,6 +66,7 @@ struct PipelinedReplyBatch {
     replies_or_future: Result<EncodedRepliesOrDisconnect, BoxFuture<'static, EncodedRepliesOrDisconnect>>,
     keys_used_by_running_command: InFlightKeyAccess,
     size_bytes: usize,
+    turn_requested_at: Duration,
 }
 
 impl PipelinedReplyBatch {
@@ -93,10 +99,25 @@ pub(super) struct ReplyPipeline {
     /// `unacknowledged_writes` are acknowledged.
     pub(super) staged_replies: Vec<u8>,
     pub(super) unacknowledged_writes: UnacknowledgedWrites,
-    pub(super) is_overloaded: bool,
+    turn_requested_at: Duration,
+    slow_until: Duration,
+    is_overloaded: bool,
 }
 
 impl ReplyPipeline {
+    /// Chooses the limit for the connection's next turn.
+    pub(super) fn prepare_turn(&mut self, now: Duration, is_shedding: bool) {
+        self.turn_requested_at = now;
+        if self
+            .queued_segments
+            .front()
+            .is_some_and(|oldest| now >= oldest.turn_requested_at + SLOW_REPLY_DELAY)
+        {
+            self.slow_until = now + SLOW_REPLY_MEMORY;
+        }
+        self.is_overloaded = is_shedding || now < self.slow_until;
+    }
+
     /// Returns whether the pipeline is below its size limits, so that the connection may start another
     /// command. Otherwise, the connection must first send some replies.
     pub(super) fn has_capacity(&self, service: &RedisKeyService) -> bool {
@@ -150,6 +171,7 @@ impl ReplyPipeline {
                     replies_or_future: Ok(Some(replies)),
                     keys_used_by_running_command: InFlightKeyAccess::default(),
                     size_bytes,
+                    turn_requested_at: self.turn_requested_at,
                 }),
             }
             return;
@@ -173,6 +195,7 @@ impl ReplyPipeline {
             replies_or_future: Err(Box::pin(acknowledge)),
             keys_used_by_running_command,
             size_bytes,
+            turn_requested_at: self.turn_requested_at,
         });
     }
 
@@ -190,6 +213,7 @@ impl ReplyPipeline {
             replies_or_future: Err(reply),
             keys_used_by_running_command,
             size_bytes,
+            turn_requested_at: self.turn_requested_at,
         });
     }
 
@@ -266,5 +290,29 @@ impl ReplyPipeline {
 
     pub(super) fn take_ready_replies(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.ready_replies)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_reply_lowers_the_limit_for_a_second() {
+        let mut pipeline = ReplyPipeline::default();
+        let is_overloaded_at = |pipeline: &mut ReplyPipeline, at_ms| {
+            pipeline.prepare_turn(Duration::from_millis(at_ms), false);
+            pipeline.is_overloaded
+        };
+        assert!(!is_overloaded_at(&mut pipeline, 5_000));
+        pipeline.push_segment(PipelinedReplyBatch {
+            replies_or_future: Err(Box::pin(std::future::pending())),
+            keys_used_by_running_command: InFlightKeyAccess::default(),
+            size_bytes: 0,
+            turn_requested_at: pipeline.turn_requested_at,
+        });
+        assert_eq!([5_099, 5_100].map(|at_ms| is_overloaded_at(&mut pipeline, at_ms)), [false, true]);
+        pipeline.queued_segments.clear();
+        assert_eq!([6_099, 6_100].map(|at_ms| is_overloaded_at(&mut pipeline, at_ms)), [true, false]);
     }
 }

@@ -405,7 +405,7 @@ impl TestCluster {
         self.handle_input(node_id, super::CoreInput::Event(event));
     }
 
-    fn handle_input(&mut self, node_id: u16, input: super::CoreInput) {
+    pub(super) fn handle_input(&mut self, node_id: u16, input: super::CoreInput) {
         let node = self.nodes.get_mut(&node_id).unwrap();
         let output = node.core.handle_input(input, clock_at(self.now), &node.engine, &mut node.rng);
         for (to, message) in output.region_messages {

@@ -19,13 +19,18 @@ const FORGETTING_SLOWDOWN: u32 = 4;
 const SLOW_DELAY_MIN: Duration = Duration::from_millis(150);
 /// A slow node takes this many times as long as the others. In a saturated region, all of them are late.
 const SLOW_FACTOR: u32 = 3;
-const BUSY_TOLERANCE_FACTOR: u32 = 2;
 /// If a tick is later than this, the process was paused, and its neighbors are not to blame for their silence.
 const PROCESS_PAUSE_MIN: Duration = Duration::from_millis(200);
 const PROBATION_MIN: Duration = Duration::from_millis(500);
 const PROBATION_MAX: Duration = Duration::from_secs(8);
 /// An eviction within this time after the same node's admission doubles the probation period.
 const RELAPSE_PERIOD: Duration = Duration::from_secs(10);
+
+/// Returns by how much to multiply the limits on a neighbor's delays. A busy node adds to the delays itself, and could
+/// not take over the neighbor's load.
+pub(crate) fn delay_tolerance(is_busy: bool) -> u32 {
+    if is_busy { 2 } else { 1 }
+}
 
 /// What this node has observed about one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -171,8 +176,7 @@ impl InSyncMachine {
         surroundings: &dyn Surroundings,
     ) -> Option<NodeFault> {
         let delay = self.delay(neighbor);
-        // A busy node adds to the delays itself, and could not take over a neighbor's load.
-        let tolerance = if surroundings.is_busy() { BUSY_TOLERANCE_FACTOR } else { 1 };
+        let tolerance = delay_tolerance(surroundings.is_busy());
         if !neighbor.is_linked {
             Some(NodeFault::Disconnected)
         } else if delay > (tolerance * SLOW_DELAY_MIN).max(SLOW_FACTOR * usual_delay) {

@@ -39,6 +39,7 @@ pub(crate) use sojourn_proto::cluster::v1::NodeFault;
 pub(crate) use self::backlogs::{Backlogs, MissedWrites};
 pub use self::detector::NEIGHBOR_TIMEOUT;
 use self::detector::Suspicion;
+pub(crate) use self::detector::delay_tolerance;
 use self::disk_stalls::DiskState;
 pub use self::leases::LEASE_DURATION;
 use self::leases::Leases;

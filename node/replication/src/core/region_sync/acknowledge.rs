@@ -5,7 +5,7 @@ use std::time::Duration;
 use sojourn_model::session::{Partition, ReplicaId};
 
 use crate::core::{EventContext, ReplicationCore};
-use crate::in_sync::LEASE_DURATION;
+use crate::in_sync::{LEASE_DURATION, delay_tolerance};
 
 /// How long a write waits before this node checks whether its knowledge of the replicas is outdated.
 const ACK_WAIT_BEFORE_VECTOR_EXCHANGE: Duration = Duration::from_millis(50);
@@ -93,7 +93,7 @@ impl ReplicationCore {
             }
         }
         match awaited[..] {
-            [only] if waited >= LEASE_DURATION => Some(only),
+            [only] if waited >= delay_tolerance(self.region_sync.is_busy) * LEASE_DURATION => Some(only),
             _ => None,
         }
     }

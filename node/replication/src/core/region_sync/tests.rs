@@ -196,3 +196,18 @@ fn excluded_node_replaces_a_paused_member_without_waiting_for_gossip() {
     run_with_leases_for(&mut net, Duration::from_millis(1_500));
     assert_eq!(eligible_readers(&net), [2, 3]);
 }
+
+#[test]
+fn busy_node_waits_longer_before_it_blames_the_last_replica() {
+    let mut net = single_region_cluster(1);
+    net.paused_nodes = vec![3];
+    net.write(1, 0, 100);
+    net.deliver_all();
+    for (is_busy, waited_ms, is_blamed) in
+        [(false, 299, false), (false, 300, true), (true, 599, false), (true, 600, true)]
+    {
+        let write = Some((PARTITION, 1, Duration::from_millis(waited_ms)));
+        net.handle_input(1, CoreInput::Tick(DriverWaits { write, is_busy, ..DriverWaits::default() }));
+        assert_eq!(net.nodes[&1].core.region_sync.lagging_member, is_blamed.then_some(ReplicaId(3)));
+    }
+}
