@@ -46,7 +46,7 @@ pub struct ReplicationConfig {
     /// Target size of the records in one transfer chunk, in bytes. A chunk may exceed it by one record.
     pub transfer_chunk_bytes_max: usize,
     /// Maximum number of partitions that this node copies from its peers concurrently, counted across all
-    /// peers.
+    /// peers. A rebuild of its database has the same limit, and is counted separately.
     pub transfers_max: usize,
     /// Maximum bytes of forwarded client requests that are in flight to one node.
     pub forward_bytes_max: usize,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::{FutureExt, StreamExt};
 use sojourn_model::session::{Partition, ReplicaId};
 use sojourn_storage::engine::Engine;
 use tonic::{Code, Status};
@@ -32,7 +33,15 @@ impl ReplicationContext {
         let mut report_at = Duration::ZERO;
         while !remaining.is_empty() {
             tokio::time::sleep(RETRY_INTERVAL).await;
-            for partition in remaining.clone() {
+            // A copy mostly waits for its round trips, above all to another region.
+            let mut attempts = futures::stream::iter(remaining.clone())
+                .map(|partition| {
+                    let is_forced = self.may_rebuild_alone.load(Ordering::Relaxed);
+                    self.try_rebuild_partition(partition, is_forced)
+                        .map(move |is_copied| (partition, is_copied, is_forced))
+                })
+                .buffered(self.config.transfers_max);
+            while let Some((partition, is_copied, is_forced)) = attempts.next().await {
                 let now = self.env.clock.monotonic();
                 if now >= report_at {
                     report_at = now + PROGRESS_INTERVAL;
@@ -41,8 +50,6 @@ impl ReplicationContext {
                         "rebuilding the database from other replicas"
                     );
                 }
-                let is_forced = self.may_rebuild_alone.load(Ordering::Relaxed);
-                let is_copied = self.try_rebuild_partition(partition, is_forced).await;
                 if is_copied || is_forced {
                     remaining.remove(&partition);
                     uncopied.extend((!is_copied).then_some(partition));
