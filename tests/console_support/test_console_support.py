@@ -9,43 +9,15 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.support.cluster import NAMESPACE, Cluster
-from tests.support.node import Node
+from tests.support.console import PASSWORD, Console
 from tests.support.polling import wait_until
 from tests.support.provider import running_provider
 from tests.support.web import call_api, fetch
 
-PASSWORD = "correct horse battery staple"
-JSON = ("Content-Type", "application/json")
 EVERY_REPLICA = {"consistency": "CONSISTENCY_ALL"}
 VALUE = "a private value"
 SESSIONS = "sojourn.session.v1.SessionService"
 DIRECTORY = "sojourn.directory.v1.DirectoryService"
-
-
-class Console:
-    """An operator who is logged in at one node."""
-
-    def __init__(self, node: Node) -> None:
-        self.node = node
-        response = fetch(node.operations_port, "/console/login", [JSON], json.dumps({"password": PASSWORD}).encode())
-        self.headers = [JSON, ("Cookie", response.headers["Set-Cookie"].split(";")[0])]
-
-    def post(self, action: str, status: int = 200, **fields: object) -> Any:
-        response = fetch(self.node.operations_port, f"/console/{action}", self.headers, json.dumps(fields).encode())
-        assert response.status == status, response.body
-        return json.loads(response.body)
-
-    def sessions(self, user: str, namespace: str = NAMESPACE, offset: int = 0) -> Any:
-        return self.post("user-sessions", namespace=namespace, user=user, offset=offset)["sessions"]
-
-    def expect(self, user: str, *states: str, namespace: str = NAMESPACE) -> None:
-        """Waits for the sessions to have these states or revocation reasons."""
-
-        def matches() -> bool:
-            assert tuple(it.get("reason", it["state"]) for it in self.sessions(user, namespace)) == states
-            return True
-
-        wait_until(f"{self.node.name} reports {states}", matches, interval=0.1, ignore=(AssertionError,))
 
 
 @pytest.fixture(scope="module")

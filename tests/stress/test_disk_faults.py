@@ -4,16 +4,22 @@ import json
 import os
 import random
 import re
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
+from tests.access.rules import command, key_id, outcomes
 from tests.faults.region import Region
 from tests.storage.sessions import Sessions
 from tests.stress.health import staying_healthy
 from tests.stress.limits import mount_volume, resize_volume
 from tests.stress.load import Load
-from tests.support.cluster import Cluster
+from tests.support.cluster import NAMESPACE, Cluster
+from tests.support.console import PASSWORD, Console
+from tests.support.node_package import CONNECT_REDIS, EXPRESS
+from tests.support.nodejs import copy_scripts
 from tests.support.polling import wait_until
 from tests.support.processes import run
 from tests.support.shim import Disk
@@ -137,29 +143,79 @@ def test_logouts_outlast_a_stall_of_reads(binaries, tmp_path):
         wait_until("the logouts are applied", lambda: not any(map(native.undone_logouts, cluster.nodes)))
 
 
-def test_redis_logouts_of_uncached_sessions_outlast_a_stall(binaries, tmp_path):
-    with Cluster(binaries, tmp_path, eu=3) as cluster:
-        hosts = Region(cluster).hosts
-        cluster.start()
-        sessions = [f"sess:{number:032}" for number in range(30)]
-        locks = [f"lock:{number}" for number in range(9)]
-        with cluster.nodes[0].connect() as client:
+def restart_with_empty_caches(cluster, binaries, nodes):
+    """Startup caches a few records, so this adds many others."""
+    Load(cluster, "http", nodes=nodes, value_bytes=3_000).log_in(8_000)
+    cluster.settle()
+    cluster.restart_together(binaries)
+
+
+@pytest.mark.parametrize("size", [3, 5], ids="{}_nodes".format)
+def test_redis_logouts_of_uncached_sessions_outlast_a_stall(binaries, tmp_path, size):
+    script = copy_scripts(Path(__file__).parent, tmp_path, *EXPRESS, *CONNECT_REDIS) / "destroy_sessions.mjs"
+    with Cluster(binaries, tmp_path, eu=size, us=1) as cluster:
+        hosts = Region(cluster).hosts[:size]
+        *frozen, remote = cluster.start().nodes
+        ids = [f"{number:032}" for number in range(40)]
+        sessions = [f"sess:{it}" for it in ids]
+        locks = [f"lock:{number}" for number in range(12)]
+        with frozen[0].connect() as client:
             for key in sessions + locks:
                 client.text("SET", key, json.dumps({"cookie": {}, "passport": {"user": key}}), "EX", 3_600)
-        Load(cluster, "http", value_bytes=3_000).log_in(8_000)
-        cluster.settle()
-        cluster.restart_together(binaries)
+        restart_with_empty_caches(cluster, binaries, frozen)
+        remote.kill()
         set_disks(hosts, Disk.FROZEN)
-        with cluster.nodes[0].connect() as client:
-            deletes = [("DEL", key) for key in locks + sessions[2:]]
-            replies = client.pipeline([*deletes, ("MULTI",), ("DEL", sessions[0]), ("DEL", sessions[1]), ("EXEC",)])
-            # Reading the database at startup has cached a few keys.
+        assert "continues" in run("node", script, frozen[0].redis_port, *ids[12:])
+        with frozen[0].connect() as client:
+            transaction = [("MULTI",), *(("DEL", key) for key in sessions[:12]), ("EXEC",)]
+            replies = client.pipeline([*(("DEL", key) for key in locks), *transaction])
             held_locks = [key for key, reply in zip(locks, replies, strict=False) if reply != 1]
             assert held_locks and "continues" in replies[-1].text
         set_disks(hosts, Disk.HEALTHY)
-        with cluster.nodes[1].connect() as client:
-            wait_until("the logouts are applied", lambda: not any(client.pipeline([("GET", it) for it in sessions])))
+        reads = [("GET", key) for key in sessions]
+        with frozen[1].connect() as client:
+            wait_until("the logouts are applied", lambda: not any(client.pipeline(reads)))
             assert all(client.pipeline([("GET", key) for key in held_locks]))
+        remote.restart()
+        cluster.settle()
+        with remote.connect() as client:
+            assert not any(client.pipeline(reads))
+
+
+def test_operators_logouts_outlast_a_stall_of_reads(binaries, tmp_path):
+    (tmp_path / "password").write_text(PASSWORD)
+    with Cluster(binaries, tmp_path, eu=3) as cluster, ThreadPoolExecutor(16) as pool:
+        hosts = Region(cluster).hosts
+        cluster.start(f'api.console_password_file = "{tmp_path}/password"\n')
+        key = command(cluster, "eu", "api-key", "create", "shop")["key"]
+        users = [f"operator's user {number}" for number in range(12)]
+        for user in users:
+            cluster.call("eu", "Create", changes={"setAuth": {"principal": user, "level": 1}})
+        cluster.settle()
+        console = Console(cluster.nodes[0])
+        references = {user: console.sessions(user)[0]["reference"] for user in users[:6]}
+        restart_with_empty_caches(cluster, binaries, cluster.nodes)
+        load = Load(cluster)
+        load.log_in(200)
+        console = Console(cluster.nodes[0])
+
+        def log_out(user):
+            if user in references:
+                return console.post("end-session", namespace=NAMESPACE, user=user, reference=references[user])
+            return console.post("end-all-sessions", namespace=NAMESPACE, user=user)
+
+        set_disks(hosts, Disk.FROZEN)
+        requests = [pool.submit(log_out, user) for user in users]
+        requests.append(pool.submit(command, cluster, "eu", "api-key", "revoke", key_id(key), timeout="50s"))
+        # This exceeds the console's deadline.
+        assert load.run(20, 50, mix={"read": 1}).failures() == {}
+        were_cached = all(request.done() for request in requests)
+        set_disks(hosts, Disk.HEALTHY)
+        assert all(request.result() for request in requests) and not were_cached
+        for user in users:
+            assert [it["state"] for it in console.sessions(user)] != ["active"]
+        cluster.settle()
+        wait_until("the key is rejected", lambda: outcomes(cluster.nodes, key) == {"BAD_API_KEY"})
 
 
 def test_one_write_reveals_the_stall_of_an_idle_region(binaries, tmp_path):

@@ -197,6 +197,9 @@ async fn apply_future_dated_writes_when_due(shared: Arc<EngineShared>) {
 }
 
 async fn run_sweep_loop(shared: Arc<EngineShared>) {
+    if let Err(error) = shared.take_global_census().await {
+        sojourn_base::debug!(%error, "cannot read the global partition; its sweep will try again");
+    }
     let interval_ms = shared.config.sweep_interval_ms;
     let mut schedules = [interval_ms, interval_ms.min(HURRIED_SWEEP_INTERVAL_MS)]
         .map(|round_ms| ExpiredRecordSweepSchedule::new(round_ms, shared.partition_states.len()));

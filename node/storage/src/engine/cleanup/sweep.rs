@@ -96,6 +96,28 @@ impl EngineShared {
         Ok(())
     }
 
+    /// Takes the census of the global partition ahead of its first sweep. Until then, every request looks for its
+    /// user's logouts on disk, and so waits if the disk stalls.
+    pub(in crate::engine) async fn take_global_census(self: &Arc<Self>) -> Result<(), EngineError> {
+        let partition = Partition::global(self.config.partition_count);
+        if self.partition_cell(partition).is_none_or(|cell| cell.state.lock().cold_usage().is_some()) {
+            return Ok(());
+        }
+        let mut after = None;
+        loop {
+            let use_page = |state: &mut PartitionState, page: &[(Key, Bytes)], end: &Option<Key>| {
+                state.advance_census(after, page, *end);
+            };
+            (_, after) = self
+                .read_record_page(partition, ScanScope::AllRecords, after, RECORDS_PER_PAGE, use_page)
+                .await?;
+            if after.is_none() {
+                return Ok(());
+            }
+            tokio::time::sleep(PAUSE_BETWEEN_PAGES).await;
+        }
+    }
+
     fn choose_sweep_action(&self, key: Key, view: &SessionView<'_>, now_ms: u64) -> SweepAction {
         let is_revoked_and_swept =
             sojourn_model::injected_bug!(RevokedIsSweptAtOnce) && view.revocation().is_some();
