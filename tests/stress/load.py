@@ -20,6 +20,7 @@ SOURCE = Path(__file__).with_name("generator")
 SITE = {"read": 65, "update": 30, "login": 3, "anonymous": 2}
 # Which of them saturates a region depends on its batching.
 CAPACITY_WORKERS = (90, 400, 1_500)
+CAPACITY_SECONDS = 15
 USERS = 2_000
 
 
@@ -99,8 +100,13 @@ class Load:
         return result
 
     def measure_capacity(self) -> float:
-        """The first second of each run opens connections."""
-        return max(statistics.mean(self.run(4, workers=it).goodput_by_second[1:]) for it in CAPACITY_WORKERS)
+        """The best of several short runs is partly luck, so it only selects the number of workers."""
+
+        def measure(seconds: int, workers: int) -> float:
+            # The first second opens connections.
+            return statistics.mean(self.run(seconds, workers=workers).goodput_by_second[1:])
+
+        return measure(CAPACITY_SECONDS, max(CAPACITY_WORKERS, key=lambda workers: measure(3, workers)))
 
     def reconnect(self, workers: int) -> None:
         """A closed connection is replaced after its first failure."""
