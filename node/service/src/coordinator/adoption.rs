@@ -14,7 +14,7 @@ use sojourn_storage::engine::{Durability, EngineError};
 
 use super::confirm::consistency_not_reached_error;
 use super::endings::SESSION_LIMIT_REASON;
-use super::principals::{PrincipalName, SessionListEntryId, check_device_name};
+use super::principals::{DisplacedSessions, PrincipalName, SessionListEntryId, check_device_name};
 use super::{
     CausalToken, CreateSessionRequest, Deadline, OperationOutcome, ReadOptions, RequestContext,
     RequestCoordinator, RequestedSession, ResolvedWriteOptions, SessionOperation, WaitReason, WriteResult,
@@ -185,7 +185,7 @@ impl RequestCoordinator {
             ..ResolvedWriteOptions::default()
         };
         let command = Command::Merge(Box::new(session));
-        // Listing can evict another session, so first rule out that this one is too large or was logged out.
+        // Listing can evict an idle session, so first rule out that this one is too large or was logged out.
         if let Err(error @ EngineError::Refused(SessionCommandError::LimitExceeded { .. })) =
             self.engine.dry_run_command(target.key, &command, &options.to_execute_options(target)).await
         {
@@ -194,15 +194,19 @@ impl RequestCoordinator {
         if let Some(denial) = self.find_denial_reason(target.key, &record, now_ms).await? {
             return Err(denial.to_failure(now_ms));
         }
-        match self.list_adopted_session(target.key, &record, &request.changes.device, deadline).await {
-            // An error would keep the browser from every page, including the login page.
-            Err(failure) if failure.reason() == Reason::TooManySessions => {
-                return self.write_tombstone(target.key, &record, SESSION_LIMIT_REASON, deadline).await;
-            }
-            listed => listed?,
-        }
+        let displaced =
+            match self.list_adopted_session(target.key, &record, &request.changes.device, deadline).await {
+                // An error would keep the browser from every page, including the login page.
+                Err(failure) if failure.reason() == Reason::TooManySessions => {
+                    return self.write_tombstone(target.key, &record, SESSION_LIMIT_REASON, deadline).await;
+                }
+                listed => listed?,
+            };
         let awaits_all = options.client_options.consistency == Some(Consistency::All);
         self.write_without_validity_check(target, command, options, deadline).await?;
+        if let Some(displaced) = displaced {
+            self.evict_displaced_sessions(displaced, deadline).await;
+        }
         match &request.changes.changes.set_auth {
             Some(login) if awaits_all && !login.principal.is_empty() => {
                 self.wait_until_listed_everywhere(
@@ -235,7 +239,7 @@ impl RequestCoordinator {
         record: &Bytes,
         device: &str,
         deadline: Deadline,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<DisplacedSessions>, Failure> {
         let view = SessionView::open(record, &self.decode_limits)?;
         let principal = view.clone().take_auth_state()?.map_or("", |auth| auth.principal);
         if !principal.is_empty() {
@@ -243,7 +247,9 @@ impl RequestCoordinator {
         }
         let listing = SessionListEntryId::new(view.namespace(), principal, key);
         // Unlike a new login, the session records only the logouts that its proof covers.
-        self.add_to_session_list(&listing, device, view.absolute_deadline_ms(), deadline).await?;
-        self.index_stored_claims(key, view, deadline).await
+        let listed =
+            self.add_to_session_list(&listing, device, view.absolute_deadline_ms(), deadline).await?;
+        self.index_stored_claims(key, view, deadline).await?;
+        Ok(listed.displaced)
     }
 }

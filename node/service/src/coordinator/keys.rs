@@ -13,7 +13,7 @@ use sojourn_replication::Consistency;
 use sojourn_storage::engine::Durability;
 
 use super::denial::InvalidSessionHandler;
-use super::principals::{EffectivePolicy, SessionListEntryId};
+use super::principals::{DisplacedSessions, EffectivePolicy, SessionListEntryId};
 use super::progress::LoadedRecords;
 use super::validity::AccessKind;
 use super::{
@@ -224,10 +224,11 @@ impl RequestCoordinator {
         absolute_deadline_ms: u64,
         auth: &mut AuthState,
         deadline: Deadline,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<DisplacedSessions>, Failure> {
         let listing = SessionListEntryId::new(namespace, &auth.principal, key);
-        auth.epoch_seen = self.add_to_session_list(&listing, "", absolute_deadline_ms, deadline).await?;
-        Ok(())
+        let listed = self.add_to_session_list(&listing, "", absolute_deadline_ms, deadline).await?;
+        auth.epoch_seen = listed.seen_logouts;
+        Ok(listed.displaced)
     }
 
     /// Removes the session stored under `key` from the session list of the user who is logged in to it

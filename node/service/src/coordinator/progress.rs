@@ -5,10 +5,11 @@
 
 use bytes::Bytes;
 use sojourn_base::status::Failure;
-use sojourn_model::session::{Key, VersionVector};
+use sojourn_model::session::Key;
 use sojourn_storage::engine::{CommittedWrite, Engine, Record};
 
 use super::endings::EndingProgress;
+use super::principals::{DisplacedSessions, ListedLogin};
 use super::staleness::ReplicationProgressSnapshot;
 use super::{AttemptError, AttemptResult, RevocationReceipt, WaitReason};
 
@@ -31,10 +32,8 @@ pub struct ResumableRequestState {
     /// return it without checking the session again, because recording the denial may itself have changed the
     /// session.
     pub(super) saved_rejection_error: Option<Failure>,
-    /// The result of adding the session to its user's session list during a login. The version vector
-    /// identifies the user's earlier "log out everywhere" operations, so that they do not revoke the new
-    /// login.
-    pub(super) add_to_user_sessions_result: WaitResult<VersionVector>,
+    /// The result of adding the session to its user's session list during a login.
+    pub(super) add_to_user_sessions_result: WaitResult<ListedLogin>,
     pub(super) list_entry_renewal_result: WaitResult,
     pub(super) session_list_removal_result: WaitResult,
     pub(super) commit_result: WaitResult<CommittedWrite>,
@@ -46,6 +45,12 @@ pub struct ResumableRequestState {
 }
 
 impl ResumableRequestState {
+    /// Returns the sessions to evict, once the request's login has been written.
+    pub(super) fn displaced_sessions(&self) -> Option<&DisplacedSessions> {
+        self.commit_result.value()?;
+        self.add_to_user_sessions_result.value()?.displaced.as_ref()
+    }
+
     /// Succeeds if the request has passed admission control, which limits the number of concurrent requests
     /// and sets their deadlines. Otherwise, tells the caller to wait for admission (`WaitReason::AdmissionControl`).
     pub(super) fn require_admission(&self) -> AttemptResult<()> {
@@ -70,6 +75,10 @@ impl<T> Default for WaitResult<T> {
 impl<T> WaitResult<T> {
     pub(super) fn is_finished(&self) -> bool {
         self.0.is_some()
+    }
+
+    fn value(&self) -> Option<&T> {
+        self.0.as_ref()?.as_ref().ok()
     }
 
     pub(super) fn set_result(&mut self, result: Result<T, Failure>) {

@@ -137,19 +137,22 @@ impl RequestCoordinator {
         let target = plan.target_session;
         if needs_listing(&plan.command) {
             // Write the list entry first, so that a crash cannot leave a valid session missing from the list.
-            let epoch_seen = progress.add_to_user_sessions_result.result_or_must_wait_error(|| {
+            let listed = progress.add_to_user_sessions_result.result_or_must_wait_error(|| {
                 WaitReason::AddToUserSessionList(PendingLogin::new(namespace, plan))
             })?;
             if let Some(auth) =
                 session_changes_mut(plan.command.to_mut()).and_then(|changes| changes.set_auth.as_mut())
             {
-                auth.epoch_seen.clone_from(epoch_seen);
+                auth.epoch_seen.clone_from(&listed.seen_logouts);
             }
         }
         let committed = self.try_commit_command(target, &plan.command, &plan.resolved_options, progress);
         let progress = &*progress;
         // Hold back a failure until the list entry of a rejected login has been removed.
         let result = move_failure_to_inner_result(committed.and_then(|()| {
+            if let Some(displaced) = progress.displaced_sessions() {
+                progress.loaded_records.ending.try_evict(displaced)?;
+            }
             Self::check_write_synced_and_replicated(target, &plan.resolved_options, progress)
         }))?;
 

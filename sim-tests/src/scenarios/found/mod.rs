@@ -202,6 +202,13 @@ pub const REGRESSIONS: &[RegressionTest] = &[
         include_str!("idle-on-a-half-connected-node.json"),
     ),
     RegressionTest::from_json(
+        "eviction-by-a-rejected-login",
+        "Regression test: a login evicted the user's other session, and was then rejected because a rotation had \
+         replaced its ID.",
+        (2_938_359_828, SimulationDetailLevel::Core),
+        include_str!("eviction-by-a-rejected-login.json"),
+    ),
+    RegressionTest::from_json(
         "forwarded-logout-without-response",
         "Regression test: a node reported a logout as rejected, although the replica to which it had forwarded \
          the request applied it.",

@@ -21,7 +21,7 @@ use sojourn_model::session::{Key, SessionView};
 
 pub(crate) use self::renamed_keys::RedisLoginId;
 pub(super) use self::rules::CheckedSession;
-use super::principals::PrincipalName;
+use super::principals::{DisplacedSessions, PrincipalName};
 use super::progress::{LoadedRecords, WaitResult};
 use super::{AttemptError, AttemptResult, Deadline, DenialReason, RequestCoordinator, WaitReason};
 
@@ -130,6 +130,7 @@ enum Step {
         namespace: String,
         principal: String,
     },
+    EvictDisplaced(DisplacedSessions),
 }
 
 impl From<Step> for WaitReason {
@@ -144,11 +145,18 @@ pub(super) struct EndingProgress {
     tombstone: WaitResult,
     renamed_keys: WaitResult,
     evicted_sessions: WaitResult<Vec<Key>>,
+    displaced_sessions: WaitResult,
 }
 
 impl EndingProgress {
     pub(super) fn has_tombstone(&self) -> bool {
         self.tombstone.is_finished()
+    }
+
+    /// Returns `MustWait` until the sessions have been evicted.
+    pub(super) fn try_evict(&self, displaced: &DisplacedSessions) -> AttemptResult<()> {
+        let step = || Step::EvictDisplaced(displaced.clone()).into();
+        self.displaced_sessions.result_or_must_wait_error(step).copied()
     }
 }
 
@@ -173,6 +181,10 @@ impl RequestCoordinator {
             Step::EnforceLimit { namespace, principal } => {
                 let name = PrincipalName { namespace: &namespace, principal: &principal };
                 loaded.ending.evicted_sessions.set_result(self.enforce_session_limit(name, deadline).await);
+            }
+            Step::EvictDisplaced(displaced) => {
+                self.evict_displaced_sessions(displaced, deadline).await;
+                loaded.ending.displaced_sessions.set_result(Ok(()));
             }
         }
         loaded.clear();

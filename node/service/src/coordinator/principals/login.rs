@@ -7,7 +7,7 @@ use sojourn_model::directory::provider_logout::written_claims;
 use sojourn_model::session::{Key, SessionView, VersionVector};
 use sojourn_storage::engine::{ExecuteOptions, Record};
 
-use super::{PrincipalDataToLoad, PrincipalName};
+use super::{DisplacedSessions, PrincipalDataToLoad, PrincipalName};
 use crate::coordinator::validity::AccessKind;
 
 use crate::coordinator::write::{WritePlan, login_principal_of_command};
@@ -38,6 +38,14 @@ impl PendingLogin {
             execute_options: plan.resolved_options.to_execute_options(plan.target_session),
         })
     }
+}
+
+/// A login that is in its principal's session list, and has not been written yet.
+#[derive(Default)]
+pub(in crate::coordinator) struct ListedLogin {
+    /// The user's global logouts so far. They precede this login, so they must not revoke the session.
+    pub(in crate::coordinator) seen_logouts: VersionVector,
+    pub(in crate::coordinator) displaced: Option<DisplacedSessions>,
 }
 
 /// Identifies a session's entry in its principal's session list.
@@ -82,23 +90,20 @@ impl RequestCoordinator {
 
     /// Adds a session to its user's list of sessions, before the login is written to the session itself.
     ///
-    /// Returns a version vector of the user's earlier "log out everywhere" requests, which must not revoke
-    /// this login.
-    ///
     /// # Errors
     /// The storage engine would reject the login, or the user has reached the policy's session limit.
     pub(in crate::coordinator) async fn add_login_to_session_list(
         &self,
         login: &PendingLogin,
         deadline: Deadline,
-    ) -> Result<VersionVector, Failure> {
+    ) -> Result<ListedLogin, Failure> {
         let name = login_principal_of_command(&login.command).unwrap_or_default();
         if !name.is_empty() {
             // If other requests rejected this name, a global logout of the principal would be impossible.
             check_principal(name)?;
         }
         let policy = self.load_policy(&login.namespace).await?;
-        // A login may evict the principal's oldest session, so first check that the engine would accept the
+        // Listing may evict the principal's idle sessions, so first check that the engine would accept the
         // write. A login to an ended session must not store the device of a user who was erased.
         let has_ended = |record: Record| {
             SessionView::open(&record.state, &self.decode_limits).is_ok_and(|it| it.has_ended())
@@ -121,7 +126,7 @@ impl RequestCoordinator {
             self.index_claim(logouts, key, login.absolute_deadline_ms, deadline).await?;
         }
         let listing = SessionListEntryId::new(&login.namespace, name, key);
-        let seen_logouts = self
+        let listed = self
             .add_to_session_list(&listing, &login.device_name, login.absolute_deadline_ms, deadline)
             .await?;
         // A logout may have arrived since the session was checked, and the new login would hide it. The tombstone that
@@ -135,32 +140,27 @@ impl RequestCoordinator {
             })
             .await?;
         }
-        Ok(seen_logouts)
+        Ok(listed)
     }
 
-    /// Adds a session to its user's session list, and enforces the per-user session limit.
-    ///
-    /// Returns a version vector of the user's global logouts so far. Those logouts precede this login, so
-    /// they must not revoke the session.
+    /// Adds a session to its user's session list, and checks the per-user session limit.
     pub(in crate::coordinator) async fn add_to_session_list(
         &self,
         listing: &SessionListEntryId,
         device: &str,
         absolute_deadline_ms: u64,
         deadline: Deadline,
-    ) -> Result<VersionVector, Failure> {
+    ) -> Result<ListedLogin, Failure> {
         let name = listing.name();
         if name.principal.is_empty() {
-            return Ok(VersionVector::new());
+            return Ok(ListedLogin::default());
         }
         let list = self.list_of(name);
         let key = listing.session_key;
         // Read the logouts first. One that finds this login's entry is then certain to end the session.
         let seen_logouts = self.load_global_logouts(name).await?;
         let policy = self.load_policy(name.namespace).await?;
-        if policy.sessions_max() > 0 {
-            self.make_room_for_login(name, key, &policy, deadline).await?;
-        }
+        let displaced = self.make_room_for_login(name, key, &policy, deadline).await?;
         let loaded = self.load_principal(list, PrincipalDataToLoad::SingleSession(key)).await?;
         // A step-up without a device name keeps the device of the previous login.
         let device = match loaded.entries().find(|entry| entry.key == key) {
@@ -171,7 +171,7 @@ impl RequestCoordinator {
         let region = self.router.local_region().into();
         let entry = SessionListEntry { login_ms, key, deadline_ms: absolute_deadline_ms, region, device };
         self.add_entry(list, &loaded, &entry, deadline).await?;
-        Ok(seen_logouts)
+        Ok(ListedLogin { seen_logouts, displaced })
     }
 
     /// Returns the version vector of the principal's global logouts that this node has.

@@ -16,8 +16,9 @@ mod writes;
 
 pub(super) use erasure::ErasureTracker;
 pub(crate) use history::LoginState;
-pub(super) use login::{PendingLogin, SessionListEntryId, check_device_name};
+pub(super) use login::{ListedLogin, PendingLogin, SessionListEntryId, check_device_name};
 pub use logout::GlobalLogoutOutcome;
 pub use provider_logouts::LogoutToken;
 pub(super) use records::{EffectivePolicy, PrincipalAndPolicyReader, PrincipalDataToLoad};
+pub(crate) use session_limit::DisplacedSessions;
 pub use sessions::{ListedSession, PrincipalName};

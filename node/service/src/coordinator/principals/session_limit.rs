@@ -12,15 +12,28 @@ use crate::coordinator::{Deadline, RequestCoordinator};
 /// A session that must leave the list for the limit to hold.
 type Excess<'a> = (&'a SessionListEntry, EntryState);
 
+/// The sessions that make room for a login. They end only after it is written, because it may still be rejected.
+#[derive(Clone)]
+#[must_use]
+pub(crate) struct DisplacedSessions {
+    namespace: String,
+    principal: String,
+    entries: Vec<SessionListEntry>,
+}
+
 impl RequestCoordinator {
-    /// Evicts sessions until the session `key` fits within the limit, or fails if the policy rejects the login.
+    /// Selects the sessions that must end for the session `key` to fit within the limit, or fails if the policy rejects
+    /// the login.
     pub(super) async fn make_room_for_login(
         &self,
         name: PrincipalName<'_>,
         key: Key,
         policy: &NamespacePolicy,
         deadline: Deadline,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<DisplacedSessions>, Failure> {
+        if policy.sessions_max() == 0 {
+            return Ok(None);
+        }
         let mut others = self.load_listed_sessions(name).await?;
         others.retain(|entry| entry.key != key);
         let is_inactive = |state: &EntryState| matches!(state, EntryState::Idle(_) | EntryState::Missing);
@@ -30,6 +43,7 @@ impl RequestCoordinator {
                 &others,
                 policy.sessions_max().saturating_sub(1),
                 |_, state| is_inactive(state),
+                false,
                 deadline,
             )
             .await?;
@@ -40,7 +54,34 @@ impl RequestCoordinator {
                 Failure::new(Reason::TooManySessions, message).with_metadata("limit", policy.sessions_max());
             return Err(failure.with_metadata("actual", policy.sessions_max() + active_count));
         }
-        self.evict(name, excess, deadline).await.map(drop)
+        // These are not in use, and could otherwise outrank the new login.
+        let (unused, active): (Vec<_>, Vec<_>) = excess.into_iter().partition(|(_, state)| {
+            state.is_gone() || policy.session_limit_action() == SessionLimitAction::Refuse
+        });
+        self.evict(name, unused, deadline).await?;
+        Ok((!active.is_empty()).then(|| DisplacedSessions {
+            namespace: name.namespace.to_owned(),
+            principal: name.principal.to_owned(),
+            entries: active.into_iter().map(|(entry, _)| entry.clone()).collect(),
+        }))
+    }
+
+    /// A failure must not fail the login, which has taken effect. The sessions then end when they are next checked.
+    pub(crate) async fn evict_displaced_sessions(&self, displaced: DisplacedSessions, deadline: Deadline) {
+        let name = PrincipalName { namespace: &displaced.namespace, principal: &displaced.principal };
+        let until = deadline.fraction(4, &*self.env.clock);
+        let evict = async {
+            let mut excess = Vec::new();
+            for entry in &displaced.entries {
+                // It may have ended or changed its user since it was selected.
+                let wait = until.remaining(&*self.env.clock);
+                excess.push((entry, self.check_entry(Some(name.principal), entry, wait).await?));
+            }
+            self.evict(name, excess, deadline).await
+        };
+        if let Err(failure) = evict.await {
+            sojourn_base::debug!(reason = failure.reason().as_str(), "cannot evict a session after a login");
+        }
     }
 
     /// Evicts the sessions beyond the limit, after concurrent logins or a lowered limit. Returns their keys.
@@ -68,7 +109,8 @@ impl RequestCoordinator {
             EntryState::Missing | EntryState::InFlight => restored.contains(&key),
             state => matches!(state, EntryState::Idle(_)),
         };
-        let excess = self.find_excess(name, &listed, sessions_max, is_inactive, deadline).await?;
+        // A login that is on its way may still be rejected, and evicts for itself otherwise.
+        let excess = self.find_excess(name, &listed, sessions_max, is_inactive, true, deadline).await?;
         self.evict(name, excess, deadline).await
     }
 
@@ -81,9 +123,10 @@ impl RequestCoordinator {
         ranked: &'a [SessionListEntry],
         kept_max: usize,
         is_inactive: impl Fn(Key, &EntryState) -> bool,
+        ignores_unwritten_logins: bool,
         deadline: Deadline,
     ) -> Result<Vec<Excess<'a>>, Failure> {
-        let excess_count = ranked
+        let mut excess_count = ranked
             .len()
             .saturating_sub(kept_max + usize::from(sojourn_model::injected_bug!(SessionsMaxSparesOne)));
         // Leave most of the time for the request itself.
@@ -91,11 +134,18 @@ impl RequestCoordinator {
         let mut checked = Vec::new();
         let mut gone_count = 0;
         for entry in ranked.iter().rev() {
-            if gone_count == excess_count {
+            if gone_count >= excess_count {
                 break;
             }
             let state =
                 self.check_entry(Some(name.principal), entry, until.remaining(&*self.env.clock)).await?;
+            if ignores_unwritten_logins
+                && matches!(state, EntryState::InFlight)
+                && !is_inactive(entry.key, &state)
+            {
+                excess_count -= 1;
+                continue;
+            }
             gone_count += usize::from(state.is_gone());
             checked.push((entry, state));
         }

@@ -24,7 +24,7 @@ use super::record::record_version;
 use super::transaction::CommitCopy;
 use super::write::KeyWriteOutcome;
 use super::{RedisKeyService, UnacknowledgedWrites};
-use crate::coordinator::{Deadline, RedisKeyPolicy, RequestPriority};
+use crate::coordinator::{Deadline, DisplacedSessions, RedisKeyPolicy, RequestPriority};
 
 impl RedisKeyService {
     pub(super) async fn serve_as_partition_owner(
@@ -264,11 +264,12 @@ impl RedisKeyService {
         }
         let mut commands = Vec::with_capacity(writes.len());
         let mut ended_logins = Vec::new();
+        let mut displaced = Vec::new();
         let renamed_keys: BTreeSet<Key> = moved_logins.values().map(|moved| moved.previous_key).collect();
         for (index, mut write) in writes {
             let (key, record) =
                 keys.get(index).zip(records.get(index)).ok_or_else(super::wire::malformed_message_error)?;
-            let ended_login = self
+            let (ended_login, displaced_by_login) = self
                 .update_session_list_before_write(
                     namespace,
                     *key,
@@ -278,6 +279,7 @@ impl RedisKeyService {
                     deadline,
                 )
                 .await?;
+            displaced.extend(displaced_by_login);
             let is_logout = deletes_key(&write) && !renamed_keys.contains(key);
             let logged_out_record = is_logout.then(|| record.clone());
             ended_logins.extend(ended_login.map(|auth| EndedLogin { key: *key, auth, logged_out_record }));
@@ -303,6 +305,9 @@ impl RedisKeyService {
         if !ended_logins.is_empty() {
             self.record_ended_logins(namespace, ended_logins, deadline).await;
         }
+        for sessions in displaced {
+            Box::pin(self.coordinator.evict_displaced_sessions(sessions, deadline)).await;
+        }
         // The writes are applied, so other transactions need not wait for the acknowledgments. A part of a larger commit
         // may be resent, however, and the resend of a transaction that had read it could then not recognize the record.
         let lock_guard =
@@ -319,7 +324,7 @@ impl RedisKeyService {
     /// its entry. Call this before applying `write`, so that a crash cannot leave a valid session unlisted.
     ///
     /// If `write` ends the previous login, returns that login. The caller removes its list entry after the
-    /// write.
+    /// write, and evicts the displaced sessions.
     async fn update_session_list_before_write(
         &self,
         namespace: &str,
@@ -328,7 +333,7 @@ impl RedisKeyService {
         write: &mut RedisKeyWrite,
         moved: Option<&MovedLogin>,
         deadline: Deadline,
-    ) -> Result<Option<AuthState>, Failure> {
+    ) -> Result<(Option<AuthState>, Option<DisplacedSessions>), Failure> {
         let coordinator = &self.coordinator;
         let view = (!record.is_empty())
             .then(|| SessionView::open(record, &coordinator.decode_limits))
@@ -336,7 +341,7 @@ impl RedisKeyService {
         let previous_login = view.clone().map(SessionView::into_auth_state).transpose()?.flatten();
         // This login stays unlisted, and has seen no logouts, so they end it.
         if self.is_logged_out_late_login(write, view.as_ref()).await? {
-            return Ok(previous_login);
+            return Ok((previous_login, None));
         }
         let deadline_ms = match (&write.action, &view) {
             (RedisKeyAction::CreateOrReplace(birth), _) => {
@@ -349,6 +354,7 @@ impl RedisKeyService {
                 let same_login = previous_login
                     .as_ref()
                     .filter(|previous_login| previous_login.principal == auth.principal);
+                let mut displaced = None;
                 match (same_login, &write.action) {
                     // Compaction continues the same login. Keep it unchanged, so that global logouts that it
                     // has not seen still revoke it.
@@ -375,21 +381,24 @@ impl RedisKeyService {
                             auth,
                             deadline,
                         );
-                        Box::pin(add).await?;
+                        displaced = Box::pin(add).await?;
                         if let Some(moved) = moved {
                             auth.epoch_seen.clone_from(&moved.seen_logouts);
                         }
                     }
                 }
-                Ok(previous_login.filter(|previous_login| previous_login.principal != auth.principal))
+                Ok((
+                    previous_login.filter(|previous_login| previous_login.principal != auth.principal),
+                    displaced,
+                ))
             }
             (None, RedisKeyAction::Update, Some(view), Some(previous_login)) => {
                 let principal = &previous_login.principal;
                 Box::pin(coordinator.keep_redis_key_in_user_session_list(key, view, principal, deadline))
                     .await?;
-                Ok(None)
+                Ok((None, None))
             }
-            (None, _, _, previous_login) => Ok(previous_login),
+            (None, _, _, previous_login) => Ok((previous_login, None)),
         }
     }
 

@@ -99,10 +99,10 @@ impl EngineShared {
     /// Takes the census of the global partition ahead of its first sweep. Until then, every request looks for its
     /// user's logouts on disk, and so waits if the disk stalls.
     pub(in crate::engine) async fn take_global_census(self: &Arc<Self>) -> Result<(), EngineError> {
-        let partition = Partition::global(self.config.partition_count);
-        if self.partition_cell(partition).is_none_or(|cell| cell.state.lock().cold_usage().is_some()) {
+        if self.logout_and_policy_change_filter.is_complete() {
             return Ok(());
         }
+        let partition = Partition::global(self.config.partition_count);
         let mut after = None;
         loop {
             let use_page = |state: &mut PartitionState, page: &[(Key, Bytes)], end: &Option<Key>| {

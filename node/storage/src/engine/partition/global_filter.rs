@@ -54,7 +54,7 @@ impl LogoutAndPolicyChangeFilter {
     /// session. If this returns false, the record lists no logouts or does not exist, so it need not be read.
     pub fn may_contain_logout(&self, key: &Key) -> bool {
         let (word, bits) = self.bloom_filter_word_and_bit_mask(key);
-        !self.is_startup_scan_complete.load(SeqCst) || word.load(SeqCst) & bits == bits
+        !self.is_complete() || word.load(SeqCst) & bits == bits
     }
 
     /// Returns a counter that increases whenever the record at `key` changes. It can also increase when other
@@ -66,7 +66,7 @@ impl LogoutAndPolicyChangeFilter {
     /// Unstable. Returns the namespaces that have users or policies, and whether that list is complete.
     #[doc(hidden)]
     pub fn namespaces(&self) -> (BTreeSet<String>, bool) {
-        let is_scanned = self.is_startup_scan_complete.load(SeqCst);
+        let is_scanned = self.is_complete();
         let (names, has_all) = self.namespaces.snapshot();
         (names, is_scanned && has_all)
     }
@@ -98,6 +98,11 @@ impl LogoutAndPolicyChangeFilter {
         for revision in &self.record_change_counters {
             revision.fetch_add(1, SeqCst);
         }
+    }
+
+    #[inline]
+    pub(in crate::engine) fn is_complete(&self) -> bool {
+        self.is_startup_scan_complete.load(SeqCst)
     }
 
     /// Marks the Bloom filter as complete, once every record on disk has been scanned. Until then,
