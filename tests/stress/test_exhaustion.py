@@ -34,17 +34,19 @@ def start(cluster, binaries):
 
 
 def crawl_until_rejected(cluster, crawler, site):
-    """Continues for a while after the first rejection."""
-    rejections = []
+    """Continues for a while after the first rejection. Returns several `doctor` reports, because a shortage can pause."""
+    reports = []
 
     def is_full():
         crawling = threads.submit(crawler.run, 5, mix=CRAWLER)
         assert site.run(5, 50, workers=200, logouts=True).failures("read", "update", "login", "logout") == {}
-        rejections.append(crawling.result().outcomes["anonymous NAMESPACE_FULL"])
-        return sum(map(bool, rejections)) >= 4
+        if crawling.result().outcomes["anonymous NAMESPACE_FULL"]:
+            reports.append(run(*cluster.command, "doctor", status=None))
+        return len(reports) >= 4
 
     with staying_healthy(cluster.nodes), ThreadPoolExecutor() as threads:
         wait_until("the crawler is rejected", is_full, timeout=600)
+    return "".join(reports)
 
 
 def expire_anonymous_sessions(cluster, clock, hours=1):
@@ -71,8 +73,7 @@ def test_crawler_cannot_fill_the_disks(binaries, tmp_path, small_regions):
         site.log_in()
         crawler = Load(cluster, nodes=cluster.nodes[:3], value_bytes=3_000)
         for cycle in (1, 2):
-            crawl_until_rejected(cluster, crawler, site)
-            assert "is short of disk space" in run(*cluster.command, "doctor", status=None)
+            assert "is short of disk space" in crawl_until_rejected(cluster, crawler, site)
             expire_anonymous_sessions(cluster, clock, cycle)
             # The jump of the clocks has closed the connections.
             site.reconnect(200)
@@ -86,8 +87,8 @@ def test_crawler_cannot_exhaust_the_memory(binaries, tmp_path):
         start(cluster, binaries)
         site = Load(cluster)
         site.log_in()
-        crawl_until_rejected(cluster, Load(cluster, "grpc", is_pipelined=True, value_bytes=10), site)
-        assert "is short of memory" in run(*cluster.command, "doctor", status=None)
+        crawler = Load(cluster, "grpc", is_pipelined=True, value_bytes=10)
+        assert "is short of memory" in crawl_until_rejected(cluster, crawler, site)
         expire_anonymous_sessions(cluster, clock)
         for node in cluster.nodes:
             assert peak_memory_mib(node) < MEMORY_MIB
