@@ -209,6 +209,13 @@ pub const REGRESSIONS: &[RegressionTest] = &[
         include_str!("eviction-by-a-rejected-login.json"),
     ),
     RegressionTest::from_json(
+        "eviction-by-a-refused-write",
+        "Regression test: a login evicted the user's other session, although the storage engine had refused its \
+         write.",
+        (2_938_359_828, SimulationDetailLevel::Core),
+        include_str!("eviction-by-a-refused-write.json"),
+    ),
+    RegressionTest::from_json(
         "forwarded-logout-without-response",
         "Regression test: a node reported a logout as rejected, although the replica to which it had forwarded \
          the request applied it.",
