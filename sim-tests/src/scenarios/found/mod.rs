@@ -202,20 +202,6 @@ pub const REGRESSIONS: &[RegressionTest] = &[
         include_str!("idle-on-a-half-connected-node.json"),
     ),
     RegressionTest::from_json(
-        "eviction-by-a-rejected-login",
-        "Regression test: a login evicted the user's other session, and was then rejected because a rotation had \
-         replaced its ID.",
-        (2_938_359_828, SimulationDetailLevel::Core),
-        include_str!("eviction-by-a-rejected-login.json"),
-    ),
-    RegressionTest::from_json(
-        "eviction-by-a-refused-write",
-        "Regression test: a login evicted the user's other session, although the storage engine had refused its \
-         write.",
-        (2_938_359_828, SimulationDetailLevel::Core),
-        include_str!("eviction-by-a-refused-write.json"),
-    ),
-    RegressionTest::from_json(
         "forwarded-logout-without-response",
         "Regression test: a node reported a logout as rejected, although the replica to which it had forwarded \
          the request applied it.",
@@ -228,5 +214,19 @@ pub const REGRESSIONS: &[RegressionTest] = &[
          permanently missed the membership changes since the snapshot.",
         (1, SimulationDetailLevel::FullStack),
         include_str!("leader-restored-from-a-snapshot.json"),
+    ),
+    RegressionTest::from_json(
+        "eviction-by-a-rejected-login",
+        "Regression test: a login evicted the user's other session, and was then rejected because a rotation had \
+         replaced its ID.",
+        (2_938_359_828, SimulationDetailLevel::Core),
+        include_str!("eviction-by-a-rejected-login.json"),
+    ),
+    RegressionTest::from_json(
+        "eviction-by-a-refused-write",
+        "Regression test: a login evicted the user's other session, although the storage engine had refused its \
+         write.",
+        (2_938_359_828, SimulationDetailLevel::Core),
+        include_str!("eviction-by-a-refused-write.json"),
     ),
 ];
