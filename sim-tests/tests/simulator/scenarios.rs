@@ -34,6 +34,7 @@ scenario_tests! {
     confirmation_without_link create_with_an_expired_id created_after_a_namespace_logout created_in_the_past
     damaged_when_all_others_dropped_it disk_full dots_of_an_old_copy drained_and_back end_of_a_namespace
     forwarded_logout_without_response found_done_and_forgotten founder_loses_its_disk gap_of_a_lost_region
+    eviction_by_a_refused_write eviction_by_a_rejected_login
     hundred_nodes idle_on_a_half_connected_node late_save leader_restored_from_a_snapshot
     links_stay_away_after_a_cut login_after_a_restart login_after_a_rotation login_against_log_out_everywhere
     login_races logout_against_touch logout_found_done logout_race logout_that_came_too_late
