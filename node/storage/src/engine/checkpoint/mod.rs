@@ -193,7 +193,7 @@ impl EngineShared {
                 let (_, dirty_bytes) = state.cached_and_dirty_bytes();
                 state.start_checkpoint(self.env.clock.monotonic(), self.config.base_bytes_min, |keys| {
                     running.on_snapshot_started(dirty_bytes);
-                    self.displaced_records.lock().checkpoint(keys.iter().copied())
+                    self.displaced_records.lock().checkpoint(keys.iter())
                 });
                 true
             };

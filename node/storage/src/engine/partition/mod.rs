@@ -17,6 +17,7 @@ mod eviction_history;
 mod global_filter;
 pub(super) mod idempotency;
 mod key_map;
+mod key_stack;
 mod lookup;
 pub(super) mod metadata;
 mod namespace_names;
@@ -39,6 +40,7 @@ pub(super) use cache::{CACHE_EVICTION_CANDIDATES_MAX, CACHE_SLOT_OVERHEAD_BYTES}
 pub(super) use cold_records::{DiskPagePlan, ScanScope};
 pub(crate) use global_filter::LogoutAndPolicyChangeFilter;
 pub(super) use key_map::PartitionKeyRange;
+use key_stack::KeyStack;
 pub(super) use lookup::{CacheLookup, LoadedRecord, StoreReadOutcome};
 pub(super) use snapshot::{CheckpointSnapshot, DirtyRecord, WrittenRecord};
 
@@ -84,7 +86,7 @@ pub(super) struct PartitionState {
     eviction_cursor: Option<Key>,
     /// The keys of the records that have changed since the last checkpoint began. Their slots have
     /// [`CacheSlot::is_dirty`] set.
-    dirty_keys: Vec<Key>,
+    dirty_keys: KeyStack,
     dirty_bytes: usize,
     /// The encoded writes that wait for their records, in the log's order.
     unmerged_writes: BTreeMap<Key, Vec<Bytes>>,
@@ -147,7 +149,7 @@ impl PartitionState {
             eviction_history: EvictionHistory::default(),
             cold_records: ColdRecords::new(metadata.digest.records),
             eviction_cursor: None,
-            dirty_keys: Vec::new(),
+            dirty_keys: KeyStack::default(),
             dirty_bytes: 0,
             unmerged_writes: BTreeMap::new(),
             changed_field_tracker: ChangedFieldTracker::default(),

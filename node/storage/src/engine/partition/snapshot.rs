@@ -13,6 +13,7 @@ use sojourn_model::session::Key;
 
 use super::PartitionState;
 use super::deltas::{ChangedRecordParts, FieldNames};
+use super::key_stack::KeyStack;
 use super::metadata::PartitionMetadata;
 use crate::store::Batch;
 
@@ -30,7 +31,7 @@ pub(in crate::engine) struct CheckpointSnapshot {
 #[derive(Debug)]
 pub(super) struct PartialSnapshot {
     collected: CheckpointSnapshot,
-    remaining_keys: Vec<Key>,
+    remaining_keys: KeyStack,
     base_bytes_min: usize,
 }
 
@@ -60,7 +61,7 @@ impl PartitionState {
         &mut self,
         now: Duration,
         base_bytes_min: usize,
-        related_changes: impl FnOnce(&[Key]) -> Batch,
+        related_changes: impl FnOnce(&KeyStack) -> Batch,
     ) {
         if !self.is_metadata_dirty || self.is_checkpoint_running || self.pending_disk_cleanup.is_some() {
             return;
@@ -70,7 +71,7 @@ impl PartitionState {
         self.checkpoint_parity = !self.checkpoint_parity;
         let mut remaining_keys = std::mem::take(&mut self.dirty_keys);
         if sojourn_model::injected_bug!(CheckpointAheadOfRecords) {
-            self.dirty_keys.extend(remaining_keys.pop());
+            remaining_keys.pop().into_iter().for_each(|key| self.dirty_keys.push(key));
         }
         self.unlogged_keys_being_checkpointed.append(&mut self.keys_with_unlogged_writes);
         self.oldest_block_being_checkpointed = self.oldest_block_needed_for_recovery();

@@ -65,6 +65,10 @@ impl DisplacedRecords {
     /// Returns the changes that the store needs for these keys. The caller must apply them.
     pub(in crate::engine) fn checkpoint(&mut self, keys: impl IntoIterator<Item = Key>) -> Batch {
         let mut batch = Batch::default();
+        // The caller holds the partition's lock, and may have a million keys.
+        if self.records.is_empty() && self.stored_keys.is_empty() {
+            return batch;
+        }
         for key in keys {
             if let Some(record) = self.records.get(&key) {
                 self.stored_keys.insert(key);
