@@ -16,6 +16,7 @@ from tests.support.shim import Shim
 CRAWLER = {"anonymous": 1}
 DISK_MIB = 300
 MEMORY_MIB = 256
+UPDATES_REJECTED = re.compile("most updates are rejected|all writes except")
 
 
 def prepare(cluster, config=""):
@@ -79,6 +80,33 @@ def test_crawler_cannot_fill_the_disks(binaries, tmp_path, small_regions):
             site.reconnect(200)
             wait_until("new visitors get sessions", lambda: not crawler.run(5, 500, mix=CRAWLER).failures())
         assert not any(map(site.undone_logouts, cluster.nodes))
+        # The site's few requests could miss a short restriction, for example while the database shrinks.
+        assert not [node.name for node in cluster.nodes if UPDATES_REJECTED.search(node.log.read_text())]
+
+
+@pytest.mark.parametrize("size", [1, 3], ids="{}_nodes".format)
+def test_fast_crawler_returns_before_the_database_has_shrunk(binaries, tmp_path, size):
+    with Cluster(binaries, tmp_path, eu=size) as cluster:
+        clock = prepare(cluster)
+        for node in cluster.nodes:
+            mount_volume(cluster, node.directory / "data", DISK_MIB)
+        start(cluster, binaries)
+        # Unhindered, it would fill the disks within seconds.
+        crawler = Load(cluster, value_bytes=30_000)
+
+        def is_full():
+            outcomes = crawler.run(2, mix=CRAWLER).outcomes
+            return outcomes["anonymous NAMESPACE_FULL"] > 10 * outcomes["anonymous ok"]
+
+        def is_unrestricted():
+            return all(node.is_ready() and not node.metric("sojourn_write_restriction") for node in cluster.nodes)
+
+        for hours in (1, 2, 3):
+            with staying_healthy(cluster.nodes):
+                wait_until("the crawler is rejected", is_full, timeout=120)
+            clock.set_clock_offset(hours * 3_600)
+            wait_until("the cluster accepts all writes", is_unrestricted, timeout=120, ignore=(OSError,))
+        assert not [node.name for node in cluster.nodes if UPDATES_REJECTED.search(node.log.read_text())]
 
 
 def test_crawler_cannot_exhaust_the_memory(binaries, tmp_path):

@@ -13,9 +13,9 @@ const MEASUREMENT_INTERVAL: Duration = Duration::from_millis(500);
 const INDEX_BYTES_PER_RECORD: u64 = 48;
 /// That is an estimate, so it stays below the usage at which logins are rejected until the memory is really exhausted.
 const ESTIMATED_PERCENT_MAX: u32 = 96;
-/// The disk usage, including the changed records, from which those are written early.
+/// The allocated share of the disk, including the changed records, from which those are written early.
 const EARLY_CHECKPOINT_PERCENT: u32 = 70;
-/// They may then take the disk's size divided by this value.
+/// They, or the log entries since the last early checkpoint, may then take the disk's size divided by this value.
 const DIRTY_SPACE_DIVISOR: u64 = 50;
 
 #[derive(Default)]
@@ -64,6 +64,7 @@ impl Engine {
 
 pub(super) async fn measure_resource_usage(shared: Arc<EngineShared>) {
     let usage = &shared.resource_usage;
+    let mut logged_bytes_at_request = 0;
     loop {
         let record_count = shared.partition_states.iter().map(|cell| cell.state.lock().record_count()).sum();
         usage.record_count.store(record_count, Ordering::Relaxed);
@@ -72,10 +73,14 @@ pub(super) async fn measure_resource_usage(shared: Arc<EngineShared>) {
             let dirty_bytes = shared.dirty_bytes.load(Ordering::Relaxed) as u64;
             space.used_bytes += dirty_bytes;
             usage.disk_percent.store(space.used_percent(), Ordering::Relaxed);
-            // Until then, they also keep the log from shrinking.
-            if space.used_percent() >= EARLY_CHECKPOINT_PERCENT
-                && dirty_bytes > space.capacity_bytes / DIRTY_SPACE_DIVISOR
+            shared.write_pacing.restart(shared.env.clock.monotonic(), space.remaining_bytes());
+            // The log cannot shrink until the next checkpoint either.
+            let logged_bytes = shared.log.bytes_written_since_startup();
+            let pending_bytes = dirty_bytes.max(logged_bytes - logged_bytes_at_request);
+            if percent(space.allocated_bytes(), space.capacity_bytes) >= EARLY_CHECKPOINT_PERCENT
+                && pending_bytes > space.capacity_bytes / DIRTY_SPACE_DIVISOR
             {
+                logged_bytes_at_request = logged_bytes;
                 shared.checkpoint_request_notify.notify_one();
             }
         }

@@ -28,6 +28,7 @@ use super::remote::deferred::DeferredWriteQueue;
 use super::remote::displaced::DisplacedRecords;
 use super::resource_usage::ResourceUsage;
 use super::stats::EngineMetricCounters;
+use super::write::pacing::WritePacing;
 use super::write::stalled::StalledWriteQueue;
 
 use crate::store::Store;
@@ -108,6 +109,7 @@ pub(super) struct EngineShared {
     pub(super) checkpoint_request_notify: Notify,
     pub(super) checkpoint_progress: CheckpointProgress,
     pub(super) stalled_writes: StalledWriteQueue,
+    pub(super) write_pacing: WritePacing,
     /// Notified while a checkpoint makes progress, and when it ends. Also notified at shutdown.
     pub(super) checkpoint_progress_notify: Notify,
     /// Held during a checkpoint, and by any operation that must not run concurrently with a checkpoint.

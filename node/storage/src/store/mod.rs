@@ -166,7 +166,7 @@ pub trait Store: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Unstable. Returns how full the disk is, or `None` if the store has no space limit.
+    /// Unstable. Returns how full the disk is, or `None` if the store has no space limit or is too busy to measure it.
     #[doc(hidden)]
     fn space(&self) -> Result<Option<space::DiskSpace>, StoreError> {
         Ok(None)

@@ -34,6 +34,7 @@ use crate::engine::remote::deferred::DeferredWriteQueue;
 use crate::engine::remote::displaced::DisplacedRecords;
 use crate::engine::shared::{EngineShared, SharedPartitionState, WriteThrottle};
 use crate::engine::stats::EngineMetricCounters;
+use crate::engine::write::pacing::WritePacing;
 use crate::engine::write::stalled::StalledWriteQueue;
 use crate::engine::{Engine, EngineConfig};
 use crate::store::keys::{BACKLOGS_KEY, Incarnation, PartitionKey, StoreKey, StoreMetadataValue};
@@ -130,6 +131,7 @@ impl Engine {
             checkpoint_request_notify: Notify::new(),
             checkpoint_progress: CheckpointProgress::default(),
             stalled_writes: StalledWriteQueue::default(),
+            write_pacing: WritePacing::default(),
             checkpoint_progress_notify: Notify::new(),
             checkpoint_lock: tokio::sync::Mutex::new(()),
             stop_token: CancellationToken::new(),

@@ -89,7 +89,7 @@ impl Usage {
 }
 
 fn affordable_bytes(space: DiskSpace, log_bytes: u64) -> u64 {
-    let other_bytes = space.used_bytes.saturating_sub(log_bytes);
+    let other_bytes = space.allocated_bytes().saturating_sub(log_bytes);
     (space.capacity_bytes / 100 * DISK_PERCENT_MAX)
         .saturating_sub(other_bytes)
         .max(space.capacity_bytes / SHRUNK_LOG_DIVISOR)
@@ -175,6 +175,17 @@ mod tests {
         assert_eq!(Usage { free_bytes: 0, ..ample }.automatic_limit_bytes(4 * GIB), 0);
         assert!(ample.automatic_limit_bytes(GIB / 8) < GIB / 4);
         assert!(Usage { block_count: 8_000_000, ..ample }.automatic_limit_bytes(4 * GIB) < GIB / 4);
+    }
+
+    #[test]
+    fn log_does_not_count_on_free_space_inside_the_database() {
+        let affordable = |directory_bytes, copy_bytes, reusable_bytes| {
+            let space =
+                DiskSpace::new(directory_bytes, copy_bytes, reusable_bytes, 32 * GIB - directory_bytes);
+            affordable_bytes(space, 0)
+        };
+        assert_eq!(affordable(30 * GIB, 0, 20 * GIB), GIB);
+        assert_eq!(affordable(20 * GIB, 10 * GIB, 0), affordable(10 * GIB, 0, 0));
     }
 
     #[test]

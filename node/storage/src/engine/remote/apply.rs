@@ -251,6 +251,7 @@ impl EngineShared {
         apply: impl FnOnce(&mut PartitionState),
     ) -> Result<ApplyEntryOutcome, EngineError> {
         let dot = entry.dot();
+        self.write_pacing.replicated.add_logged_bytes(entry.as_view().memory_bytes());
         let block = self.log.append(entry.as_view(), hlc, u64::MAX)?;
         if partition.received_dots.add(dot) != AddDotOutcome::Added {
             return Ok(ApplyEntryOutcome::Duplicate);

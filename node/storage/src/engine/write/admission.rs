@@ -6,6 +6,7 @@ use std::time::Duration;
 use sojourn_model::command::{Command, RedisKeyAction};
 use sojourn_model::session::Partition;
 
+use super::pacing::Pace;
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
 use crate::engine::shared::EngineShared;
@@ -118,6 +119,15 @@ impl EngineShared {
         self.replica_id.load(Ordering::Acquire) != 0
             && self.log.has_buffer_capacity(class.log_reserves())
             && self.are_dirty_bytes_within_limit(class)
+            && !self.pace_of(class).is_some_and(|pace| pace.is_exceeded(|| self.env.clock.monotonic()))
+    }
+
+    fn pace_of(&self, class: WriteClass) -> Option<&Pace> {
+        match class {
+            WriteClass::Local => Some(&self.write_pacing.local),
+            WriteClass::Background => Some(&self.write_pacing.replicated),
+            WriteClass::Urgent | WriteClass::Touch => None,
+        }
     }
 
     fn are_dirty_bytes_within_limit(&self, class: WriteClass) -> bool {
@@ -147,6 +157,9 @@ impl EngineShared {
         }
         self.check_writable()?;
         let _waiting = self.disk_backlog.add_operation();
+        if let Some(pace) = self.pace_of(class) {
+            pace.wait(&*self.env.clock).await;
+        }
         self.log.wait_for_buffer_capacity(class.log_reserves()).await?;
         let has_room = || self.are_dirty_bytes_within_limit(class);
         if matches!(class, WriteClass::Urgent | WriteClass::Background) {

@@ -202,6 +202,7 @@ impl EngineShared {
         let hlc_max = self
             .future_timestamp_tolerance_ms()
             .map_or(u64::MAX, |ahead_ms| timestamp_from_wall_ms(now_ms.saturating_add(ahead_ms)));
+        self.write_pacing.local.add_logged_bytes(entry.memory_bytes());
         let block = self.log.append(entry, stamp.hlc, hlc_max)?;
         partition.received_dots.add(dot);
         partition.log_entry_locations.add_entry(dot, block);

@@ -5,6 +5,7 @@ mod admission;
 mod apply;
 mod commit;
 mod dry_run;
+pub(super) mod pacing;
 mod prune;
 mod redact;
 mod redis_key;

@@ -12,6 +12,7 @@ use super::purge::PurgeStage;
 use super::segments::{CleaningRound, Relocation, SegmentWriter};
 use super::{SledStore, StoreConfig};
 use crate::store::files::remove_if_present;
+use crate::store::space::DiskSpace;
 use crate::store::{Store, StoreError};
 
 /// A compaction shrinks the segments to this share of the size at which the next one starts.
@@ -97,6 +98,16 @@ impl SledStore {
         Ok(())
     }
 
+    /// The caller holds the maintenance lock.
+    pub(super) fn measure_space(&self) -> Result<DiskSpace, StoreError> {
+        let stored_bytes = self.segments.writer().stored_bytes();
+        // sled cannot fill its extents completely.
+        let reusable_bytes = self.segments.file_bytes()?.saturating_sub(stored_bytes + stored_bytes / 4);
+        // A copy starts only if it fits.
+        let copy_bytes = self.directory.database_bytes(DatabaseRole::Unfinished);
+        Ok(DiskSpace::new(self.disk_bytes()?, copy_bytes, reusable_bytes, self.directory.free_bytes()?))
+    }
+
     fn plan_round(&self, writer: &SegmentWriter<'_>) -> Option<CleaningRound> {
         let live_bytes = self.segments.live_bytes();
         // sled adds about a sixth, and a nearly empty log still has a few segments.
@@ -107,7 +118,7 @@ impl SledStore {
     }
 
     fn plan_round_for_scarce_space(&self, overhead_bytes: &mut u64) -> Option<CleaningRound> {
-        let space = self.space().ok()??;
+        let space = self.measure_space().ok()?;
         let writer = self.segments.writer();
         let excess_bytes = writer.stored_bytes().saturating_sub(self.segments.live_bytes());
         *overhead_bytes = excess_bytes.min(*overhead_bytes);

@@ -30,6 +30,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -44,6 +45,9 @@ use super::keys::{FormatVersion, StoreMetadataValue};
 use super::log_files::LogFiles;
 use super::space::DiskSpace;
 use super::{Batch, BatchParts, KeyValuePair, PurgeProgress, Store, StoreConfig, StoreError, Tree};
+
+/// How long a measurement of the disk space waits. Checkpoints measure it too, and must not wait for a slow deletion.
+const MAINTENANCE_STEP_WAIT: Duration = Duration::from_secs(1);
 
 /// A persistent store in one data directory, based on sled.
 ///
@@ -266,12 +270,9 @@ impl Store for SledStore {
     }
 
     fn space(&self) -> Result<Option<DiskSpace>, StoreError> {
-        let stored_bytes = self.segments.writer().stored_bytes();
-        // sled cannot fill its extents completely.
-        let reusable_bytes = self.segments.file_bytes()?.saturating_sub(stored_bytes + stored_bytes / 4);
-        // The copy that a purge writes is temporary, and starts only if it fits.
-        let reusable_bytes = reusable_bytes + self.directory.database_bytes(DatabaseRole::Unfinished);
-        Ok(Some(DiskSpace::new(self.disk_bytes()?, reusable_bytes, self.directory.free_bytes()?)))
+        // A maintenance step may delete a database. That would look like a full disk until it has finished.
+        let between_steps = self.maintenance.try_lock_for(MAINTENANCE_STEP_WAIT);
+        between_steps.map(|_state| self.measure_space()).transpose()
     }
 
     fn free_bytes(&self) -> Result<Option<u64>, StoreError> {

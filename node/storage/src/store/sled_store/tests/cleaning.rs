@@ -51,6 +51,24 @@ fn file_shrinks_after_most_records_are_removed() {
 }
 
 #[test]
+fn replaced_database_never_counts_as_used_space() {
+    let directory = tempfile::tempdir().unwrap();
+    let (store, mut model) = open_populated_store(directory.path());
+    (500..25_000).step_by(50).for_each(|number| put(&store, &mut model, number, 1));
+    let end = store.purge_position().unwrap();
+    let live_bytes = store.usage().unwrap().live_bytes.unwrap();
+    let before = store.space().unwrap().unwrap().used_bytes;
+    let purge = || while store.purge_before(end).unwrap() != PurgeProgress::Finished {};
+    std::thread::scope(|scope| {
+        let purger = scope.spawn(|| (0..3).for_each(|_| purge()));
+        while !purger.is_finished() {
+            let used_bytes = store.space().unwrap().map_or(0, |space| space.used_bytes);
+            assert!(used_bytes < before + live_bytes * 3 / 4, "{before} -> {used_bytes}");
+        }
+    });
+}
+
+#[test]
 fn reads_follow_values_that_cleaning_moves() {
     let directory = tempfile::tempdir().unwrap();
     let (store, model) = open_populated_store(directory.path());
