@@ -203,10 +203,12 @@ impl RequestCoordinator {
                 listed => listed?,
             };
         let awaits_all = options.client_options.consistency == Some(Consistency::All);
-        self.write_without_validity_check(target, command, options, deadline).await?;
-        if let Some(displaced) = displaced {
+        let written = self.write_without_validity_check(target, command, options, deadline).await;
+        let is_applied = written.as_ref().err().is_none_or(|it| it.reason() == Reason::ConsistencyNotReached);
+        if let Some(displaced) = displaced.filter(|_| is_applied) {
             self.evict_displaced_sessions(displaced, deadline).await;
         }
+        written?;
         match &request.changes.changes.set_auth {
             Some(login) if awaits_all && !login.principal.is_empty() => {
                 self.wait_until_listed_everywhere(

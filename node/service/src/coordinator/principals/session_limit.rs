@@ -12,6 +12,27 @@ use crate::coordinator::{Deadline, RequestCoordinator};
 /// A session that must leave the list for the limit to hold.
 type Excess<'a> = (&'a SessionListEntry, EntryState);
 
+/// How a listed session counts toward the limit. The first variant is evicted first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Usage {
+    Gone,
+    /// It may be in use in an unreachable region, but the alternative is to evict a session that is known to be valid.
+    Inactive,
+    Active,
+    /// A login that may still be rejected, and that evicts for itself otherwise.
+    Uncounted,
+}
+
+impl Usage {
+    fn of(state: &EntryState) -> Self {
+        match state {
+            EntryState::Ended(_) | EntryState::Left => Self::Gone,
+            EntryState::Idle(_) | EntryState::Missing => Self::Inactive,
+            EntryState::Valid(_) | EntryState::InFlight | EntryState::Unavailable => Self::Active,
+        }
+    }
+}
+
 /// The sessions that make room for a login. They end only after it is written, because it may still be rejected.
 #[derive(Clone)]
 #[must_use]
@@ -36,18 +57,9 @@ impl RequestCoordinator {
         }
         let mut others = self.load_listed_sessions(name).await?;
         others.retain(|entry| entry.key != key);
-        let is_inactive = |state: &EntryState| matches!(state, EntryState::Idle(_) | EntryState::Missing);
-        let excess = self
-            .find_excess(
-                name,
-                &others,
-                policy.sessions_max().saturating_sub(1),
-                |_, state| is_inactive(state),
-                false,
-                deadline,
-            )
-            .await?;
-        let active_count = excess.iter().filter(|(_, state)| !state.is_gone() && !is_inactive(state)).count();
+        let kept_max = policy.sessions_max() - 1;
+        let excess = self.find_excess(name, &others, kept_max, |_, state| Usage::of(state), deadline).await?;
+        let active_count = excess.iter().filter(|(_, state)| Usage::of(state) == Usage::Active).count();
         if active_count > 0 && policy.session_limit_action() == SessionLimitAction::Refuse {
             let message = "the principal has reached the session limit of the namespace's policy";
             let failure =
@@ -105,25 +117,24 @@ impl RequestCoordinator {
         let restored = self.load_restored_sessions(name).await?;
         // A restore must not displace a login that this cluster has accepted.
         listed.sort_by_key(|entry| restored.contains(&entry.key));
-        let is_inactive = |key, state: &EntryState| match state {
-            EntryState::Missing | EntryState::InFlight => restored.contains(&key),
-            state => matches!(state, EntryState::Idle(_)),
+        let classify = |key, state: &EntryState| match state {
+            EntryState::Missing | EntryState::InFlight if restored.contains(&key) => Usage::Inactive,
+            EntryState::Missing => Usage::Active,
+            EntryState::InFlight => Usage::Uncounted,
+            state => Usage::of(state),
         };
-        // A login that is on its way may still be rejected, and evicts for itself otherwise.
-        let excess = self.find_excess(name, &listed, sessions_max, is_inactive, true, deadline).await?;
+        let excess = self.find_excess(name, &listed, sessions_max, classify, deadline).await?;
         self.evict(name, excess, deadline).await
     }
 
     /// Selects all but `kept_max` of `ranked`: first the sessions that are gone, then the inactive ones, and
-    /// then the last. An inactive one may be in use in an unreachable region, but the alternative is to evict a
-    /// session that is known to be valid.
+    /// then the last.
     async fn find_excess<'a>(
         &self,
         name: PrincipalName<'_>,
         ranked: &'a [SessionListEntry],
         kept_max: usize,
-        is_inactive: impl Fn(Key, &EntryState) -> bool,
-        ignores_unwritten_logins: bool,
+        classify: impl Fn(Key, &EntryState) -> Usage,
         deadline: Deadline,
     ) -> Result<Vec<Excess<'a>>, Failure> {
         let mut excess_count = ranked
@@ -139,17 +150,14 @@ impl RequestCoordinator {
             }
             let state =
                 self.check_entry(Some(name.principal), entry, until.remaining(&*self.env.clock)).await?;
-            if ignores_unwritten_logins
-                && matches!(state, EntryState::InFlight)
-                && !is_inactive(entry.key, &state)
-            {
+            if classify(entry.key, &state) == Usage::Uncounted {
                 excess_count -= 1;
                 continue;
             }
             gone_count += usize::from(state.is_gone());
             checked.push((entry, state));
         }
-        checked.sort_by_key(|(entry, state)| (!state.is_gone(), !is_inactive(entry.key, state)));
+        checked.sort_by_key(|(entry, state)| classify(entry.key, state));
         checked.truncate(excess_count);
         Ok(checked)
     }
