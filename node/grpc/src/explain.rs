@@ -10,12 +10,14 @@ use sojourn_model::feed::{
     ExplainedWrite, WriteKind, WriteResolution, explain_counter_and_set_writes, explain_principal_logout,
     explain_session_writes, explain_writes_from_log, explain_writes_of_ended_session, sort_by_time,
 };
+use sojourn_model::internal::staged::split_reserved_dot;
 use sojourn_model::session::{Dot, ReplicaId, Session, SessionIdStatus, SessionState, SessionValidity};
 use sojourn_proto::feed::v1 as pb;
 use sojourn_proto::feed::v1::explain_service_server::ExplainService;
 use sojourn_replication::{LookupMiss, ReplicaResponseTracker};
 use sojourn_service::coordinator::{RequestedSession, is_reason_of_indirect_logout};
 use sojourn_service::service::RequestPermit;
+use sojourn_storage::engine::LogEntry;
 use tonic::{Request, Response, Status};
 
 use super::handler::RequestHandler;
@@ -183,8 +185,10 @@ impl RequestHandler {
             None => explain_session_writes(session),
         };
         let entries = self.coordinator.engine.recent_log_entries_for_key(target.key).await;
+        let dot_of =
+            |entry: &LogEntry| split_reserved_dot(&entry.fragment).map_or(entry.dot(), |(dot, _)| dot);
         let entries: Vec<(Dot, Session)> =
-            entries.iter().filter_map(|entry| Some((entry.dot(), decode(&entry.fragment)?))).collect();
+            entries.iter().filter_map(|entry| Some((dot_of(entry), decode(&entry.fragment)?))).collect();
         writes.extend(explain_writes_from_log(session, before.as_ref(), &entries, &writes));
         writes.extend(explain_counter_and_set_writes(session, entries));
         sort_by_time(&mut writes);

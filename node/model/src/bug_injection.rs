@@ -160,6 +160,17 @@ injected_bugs! {
         MergeIgnoresGenerations "merge-ignores-generations" "A write from before a delete is merged into the key's next generation (I28).",
         WatchIsIgnored "watch-is-ignored" "`EXEC` runs although a watched key has changed (I30).",
         WriteWaitsForAllRegions "write-waits-for-all-regions" "A Redis write waits for a quorum in every region (I31).",
+        StagedKeyIsRead "staged-key-is-read" "A member reads a key whose transaction it has staged but not applied (I30).",
+        NewSetDropsIntents "new-set-drops-intents" "A new in-sync set drops the transactions that were in flight (I30).",
+        StaleIntentIsKept "stale-intent-is-kept" "A returning node's transactions are finished, although the region has moved on (I29, I30).",
+        DeleteIsNotStaged "delete-is-not-staged" "An owner applies the release of a lock before the region has staged it (I29).",
+        SyncedOnlyAtOwner "synced-only-at-owner" "A `SYNCED` Redis write is acknowledged once its owner has synced it (I29).",
+        RefreshKeepsOnlyTheExtension "refresh-keeps-only-the-extension" "A lazy TTL refresh stores the time since the last one as the TTL (I29).",
+        RemovalMissesShards "removal-misses-shards" "A member of a sorted set is removed only from the root (I29).",
+        // Erasure, purges and cluster rules.
+        ErasureSparesSessions "erasure-spares-sessions" "An erasure does not log its user out (I7).",
+        PurgeOutrunsCheckpoint "purge-outruns-checkpoint" "The age limit deletes log blocks that no checkpoint includes yet (I3).",
+        ClusterGrantsAreIgnored "cluster-grants-are-ignored" "A node applies its grants file although a cluster rule overrides it (I24).",
         // The change feed.
         FeedBeginsTooLate "feed-begins-too-late" "A change feed that resumes from a cursor skips one write (I25).",
         FeedTellsTwice "feed-tells-twice" "The change feed emits an incoming entry that it has already read from the log (I25).",

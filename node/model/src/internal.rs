@@ -41,6 +41,10 @@ pub mod redating {
     pub use crate::session::redating::*;
 }
 
+pub mod staged {
+    pub use crate::session::codec::staged::*;
+}
+
 pub mod ttl_refresh {
     pub use crate::session::ttl_refresh::*;
 }

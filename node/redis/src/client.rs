@@ -201,7 +201,7 @@ impl ClientContext {
             recently_read_keys: &self.recently_read_keys,
             selected_database: self.selected_database,
             collects_keyspace_events: self.server_state.key_event_notifier.has_subscribers(),
-            needs_shards: false,
+            needs_transaction: false,
             commit_effects: CommitEffects::default(),
         }
     }

@@ -27,6 +27,8 @@ mod events;
 mod expired_keys;
 mod failover;
 mod forwarded;
+#[doc(hidden)]
+pub mod internal;
 mod keyspace;
 mod listener;
 mod loading;

@@ -117,7 +117,7 @@ impl RedisServer {
         };
         let server_state = Arc::new(shared);
         server_state.key_service.share_scripts(server_state.script_cache.clone());
-        server_state.key_service.replication().set_redis_command_handler(&server_state);
+        server_state.key_service.set_command_executor(&server_state);
         Self { server_state, env, open_connections: TaskTracker::new() }
     }
 

@@ -89,6 +89,33 @@ impl ConfirmationTracker {
         self.wait_for_quorums(partition, dot, me, membership, quorums, timeout).await
     }
 
+    /// Waits until `is_enough` accepts the replicas that have confirmed a write of this node. It is called again after each
+    /// confirmation, and whenever `recheck` is notified.
+    pub(crate) async fn wait_until(
+        &self,
+        partition: Partition,
+        dot: Dot,
+        recheck: &Notify,
+        is_enough: impl Fn(&BTreeSet<ReplicaId>) -> bool,
+    ) {
+        let write = (partition, dot.origin, dot.seq);
+        let waiter = ConfirmationWaitGuard::new(self, write, dot.origin.replica);
+        loop {
+            let confirmed = waiter.confirmation_notifier.notified();
+            let rechecked = recheck.notified();
+            let replicas =
+                self.state.lock().confirmations_by_write.get(&write).map(|it| it.confirmed_by.clone());
+            if is_enough(&replicas.unwrap_or_default()) {
+                return;
+            }
+            tokio::select! {
+                biased;
+                () = confirmed => {}
+                () = rechecked => {}
+            }
+        }
+    }
+
     /// Records that replica `from` has synced some writes to disk. `origin` identifies the node that made the
     /// writes, and `dots` has each write's partition and sequence number.
     fn record_confirmations(&self, from: ReplicaId, origin: Origin, dots: &[(Partition, u64)]) {

@@ -42,8 +42,14 @@ impl Replication {
         env: Environment,
     ) -> Arc<Self> {
         engine.allow_tombstone_collection_until(0);
-        let replication =
-            Self::start_with_replica(engine.clone(), membership, channels, reports, config, env);
+        let replication = Self::start_with_storage(
+            (engine.clone(), Some(engine.clone())),
+            membership,
+            channels,
+            reports,
+            config,
+            env,
+        );
         let context = &replication.context;
         if engine.is_rebuilding() {
             context.is_rebuilding.store(true, std::sync::atomic::Ordering::Release);

@@ -1,6 +1,8 @@
 //! Unstable. What only Sojourn's own crates may use. No release freezes it.
 
+pub use crate::commit::{Intent, StagedWrite};
 pub use crate::driver::ack_waiters::RegionAck;
 pub use crate::driver::commands::{
     CommandAccess, CommandCallback, CommandOutcome, ExecutedCommands, RedisCommandHandler,
 };
+pub use crate::driver::commits::{CommitObserver, CommitOutcome, INTENT_BYTES_MAX, StagedKeys};

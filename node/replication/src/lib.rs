@@ -14,6 +14,7 @@
 mod acks;
 pub mod batch;
 mod broadcast;
+mod commit;
 mod compat;
 mod config;
 mod consistency;

@@ -44,6 +44,7 @@ pub struct PartitionOwnershipView {
     pub(super) read_and_write_leases: RedisLeaseState,
     in_sync_members: Nodes,
     in_sync_hash: u64,
+    are_owners_pinned: bool,
     unavailable_groups: BTreeSet<Nodes>,
     partition_routes: Vec<PartitionRoute>,
     last_handover_at: Option<Duration>,
@@ -117,14 +118,27 @@ impl PartitionOwnershipView {
         self.in_sync_members.contains(&replica)
     }
 
+    /// Unstable. Returns whether the in-sync set has more than one member.
+    #[doc(hidden)]
+    pub fn has_several_members(&self) -> bool {
+        self.in_sync_members.len() > 1
+    }
+
     /// Unstable. Returns whether this node is a member of the in-sync set that serves the region at `now`.
     #[doc(hidden)]
     pub fn has_leases(&self, now: Duration) -> bool {
         now < self.read_and_write_leases.may_serve_local_reads_until
     }
 
-    /// Identifies the in-sync set and the placement under which this node has leases at `now`, if it has them.
-    pub(crate) fn serving_hash(&self, now: Duration) -> Option<u64> {
+    /// Unstable. Returns whether this node keeps its partitions for as long as the current set lasts.
+    #[doc(hidden)]
+    pub fn are_owners_pinned(&self) -> bool {
+        self.are_owners_pinned
+    }
+
+    /// Unstable. Identifies the in-sync set and the placement under which this node has leases at `now`, if it has them.
+    #[doc(hidden)]
+    pub fn serving_hash(&self, now: Duration) -> Option<u64> {
         self.has_leases(now).then_some(self.in_sync_hash)
     }
 
@@ -168,8 +182,18 @@ impl PartitionOwnershipState {
     /// requests (its leases). Wakes the tasks that wait for a change.
     ///
     /// Must be called with the replication core locked, after each event that can change the leases.
-    pub(super) fn publish_leases_and_owners(&self, core: &ReplicationCore, is_new_topology: bool) {
-        let leases = core.redis_lease_state();
+    pub(super) fn publish_leases_and_owners(
+        &self,
+        core: &ReplicationCore,
+        is_new_topology: bool,
+        is_settled: bool,
+    ) {
+        let mut leases = core.redis_lease_state();
+        if !is_settled {
+            leases.may_serve_local_reads_until = Duration::ZERO;
+            leases.may_commit_writes_until = Duration::ZERO;
+        }
+        let are_owners_pinned = core.in_sync().are_owners_pinned();
         let members = core.in_sync().members();
         let topology = core.topology();
         let in_sync_hash = core.in_sync().set_and_placement_hash();
@@ -179,6 +203,7 @@ impl PartitionOwnershipState {
         let is_current = |view: &PartitionOwnershipView| {
             view.read_and_write_leases == leases
                 && view.in_sync_hash == in_sync_hash
+                && view.are_owners_pinned == are_owners_pinned
                 && view.unavailable_groups == unavailable_groups
         };
         if !is_new_topology && is_current(&self.owners_and_leases.read()) {
@@ -208,6 +233,7 @@ impl PartitionOwnershipState {
         view.read_and_write_leases = leases;
         view.in_sync_members.clone_from(members);
         view.in_sync_hash = in_sync_hash;
+        view.are_owners_pinned = are_owners_pinned;
         view.unavailable_groups = unavailable_groups;
         drop(view);
         self.view_change_notifier.notify_waiters();

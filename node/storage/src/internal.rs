@@ -1,6 +1,7 @@
 //! Unstable. What only Sojourn's own crates may use. No release freezes it.
 
 pub use crate::engine::feeds::catch_up::{CatchUpPage, WantedWrites};
+pub use crate::engine::write::staged::PublishOptions;
 pub use crate::store::faulty_disk::{drop_cached_pages, is_device_error};
 pub use crate::store::format::{PREVIOUS_DATA_FORMAT, read_cluster_record, save_cluster_record};
 pub use crate::store::incremental::{BatchParts, PurgeProgress};

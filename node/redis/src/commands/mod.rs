@@ -1,10 +1,12 @@
 //! The implementations of the Redis commands. The `table` module lists all supported commands.
 
 mod arguments;
+mod atomic_block;
 mod database;
 mod hashes;
 mod info;
 mod introspection;
+mod key_block;
 mod keys;
 mod migration;
 mod multi;
@@ -20,7 +22,9 @@ mod table;
 
 use bytes::Bytes;
 
+pub(super) use atomic_block::AtomicBlock;
 pub(super) use info::startup_info_reply;
+pub(super) use key_block::{KeyBlock, key_position};
 pub(super) use keys::requests_delete;
 pub(super) use multi::MultiExecState;
 pub(super) use scripts::TransactionRunner;
@@ -31,6 +35,7 @@ use super::protocol::{ProtocolVersion, Reply};
 
 /// A command's name, followed by its arguments.
 pub(super) type Args<'a> = &'a [&'a [u8]];
+pub(super) type QueuedCommand = (Command, Vec<Bytes>);
 type KeyCommandResult<'t> = CommandResult<KeyCommandReply<'t>>;
 
 /// The reply of a command that reads or writes keys, such as `GET`. It may borrow a value from the

@@ -9,31 +9,19 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use sojourn_service::access::Role;
 use sojourn_service::internal::Method;
-use sojourn_service::service::keys::RedisKeyAccessMode;
 
-use super::scripts::split_keys_and_argv;
-use super::{Args, Command, CommandKind, TransactionRunner, args_as_byte_slices};
+use super::{Args, AtomicBlock, Command, CommandKind, QueuedCommand};
 use crate::client::{ClientContext, WatchedKeyVersions};
 use crate::connection::Connection;
 use crate::error::{CommandResult, fail_with_reply};
-use crate::keyspace::{Transaction, check_reply_size};
+use crate::keyspace::check_reply_size;
 use crate::protocol::Reply;
-use crate::script::ScriptExecutionPermit;
 
 const COMMANDS_PER_TRANSACTION_MAX: usize = 10_000;
 const TRANSACTION_BYTES_MAX: usize = 16 << 20;
 const WATCHED_KEYS_PER_CONNECTION_MAX: usize = 10_000;
 /// The memory of a watched key's map entry and version, without its name.
 const WATCHED_KEY_OVERHEAD_BYTES: usize = 96;
-/// The maximum number of distinct `KEYS`, `SCAN` and `DBSIZE` calls that the scripts of one transaction may
-/// make. Each such call causes the transaction to run again.
-const KEY_SCANS_PER_TRANSACTION_MAX: usize = 256;
-/// The maximum number of commands in a transaction that runs directly on an async worker thread. A larger
-/// transaction may be slow, so it runs as a blocking computation and counts against the limit on concurrent
-/// scripts.
-const SMALL_TRANSACTION_COMMANDS_MAX: usize = 64;
-
-type QueuedCommand = (Command, Vec<Bytes>);
 
 /// A connection's `MULTI` and `WATCH` state: its queued commands and its watched keys.
 #[derive(Default)]
@@ -54,6 +42,12 @@ struct CommandQueue {
 impl MultiExecState {
     pub(crate) fn is_in_multi_block(&self) -> bool {
         self.command_queue.is_some()
+    }
+
+    /// Returns the commands that `EXEC` would now run unconditionally.
+    pub(crate) fn unconditional_commands(&self) -> Option<&[QueuedCommand]> {
+        let queue = self.command_queue.as_ref()?;
+        (!queue.has_rejected_command && self.watched_keys_by_database.is_empty()).then_some(&queue.commands)
     }
 
     pub(crate) fn unwatch_all_keys(&mut self) {
@@ -277,93 +271,22 @@ impl Connection {
         commands: &[QueuedCommand],
         watched: &WatchedKeyVersions,
     ) -> CommandResult<Option<Vec<Reply>>> {
-        let commands = commands
-            .iter()
-            .filter(|(command, _)| matches!(command.kind, CommandKind::KeyCommand(_) | CommandKind::Eval));
-        let commands: Vec<_> =
-            commands.map(|(command, parts)| (*command, args_as_byte_slices(parts))).collect();
-        if commands.is_empty() && watched.is_empty() {
+        let block = AtomicBlock::new(commands);
+        if block.commands.is_empty() && watched.is_empty() {
             return Ok(Some(Vec::new()));
         }
-        let mut names = Vec::new();
-        let mut access =
-            RedisKeyAccessMode { may_write: false, needs_cross_region_lookup: false, needs_locks: true };
-        for (command, args) in &commands {
-            match &command.kind {
-                CommandKind::KeyCommand(key_command) => {
-                    names.extend(key_command.key_names(args).map(Bytes::copy_from_slice))
-                }
-                _ => names.extend(
-                    split_keys_and_argv(args)
-                        .unwrap_or_default()
-                        .0
-                        .iter()
-                        .map(|name| Bytes::copy_from_slice(name)),
-                ),
-            }
-            // Every script is assumed to write, because its commands are not known in advance.
-            access.may_write |= !matches!(&command.kind, CommandKind::KeyCommand(key_command) if !key_command.access.may_write);
-        }
-        self.wait_for_commands_on_keys(&names).await;
+        self.wait_for_commands_on_keys(&block.names).await;
         let client = &self.client_context;
         // Some clients wrap every pipeline in `MULTI`. A block that only deletes is the same request as one `DEL`
         // of all its keys, so it gets the allowance of logouts too.
-        let only_deletes = access.may_write && commands.iter().all(|(command, _)| command.is_logout());
+        let only_deletes =
+            block.access.may_write && block.commands.iter().all(|(command, _)| command.is_logout());
         let method = if only_deletes {
             Method::logout("DEL", Role::Read)
         } else {
             Method::new(audit_name, Role::Read)
         };
         let permit = client.acquire_permit_for(method, client.namespace())?;
-        let hashes: Vec<_> = commands
-            .iter()
-            .filter(|(command, _)| command.name == "evalsha")
-            .map(|(_, args)| args[1])
-            .collect();
-        client.server_state.key_service.fetch_missing_scripts(&hashes).await;
-        let may_take_long = commands.len() > SMALL_TRANSACTION_COMMANDS_MAX
-            || commands.iter().any(|(command, _)| matches!(command.kind, CommandKind::Eval));
-        let slots = &client.server_state.script_limiter;
-        let mut script_slot: Option<ScriptExecutionPermit> = None;
-        let mut runner = TransactionRunner::new(client, &permit);
-        let mut listings = 0;
-        // Each iteration runs the whole transaction. It is repeated after waiting for a script slot, or after
-        // fetching a key listing that a script needs.
-        while listings <= KEY_SCANS_PER_TRANSACTION_MAX {
-            let mut lacks_slot = false;
-            let run = |keys: &mut Transaction<'_>| {
-                if !may_take_long {
-                    return runner.run_commands(keys, &commands);
-                }
-                // The slot is kept if the run must be repeated with more keys. Otherwise, it is released
-                // before the commit.
-                script_slot = script_slot.take().or_else(|| slots.try_acquire_permit(client.user_name()));
-                lacks_slot = script_slot.is_none();
-                let mut replies = Err(Reply::Nil);
-                if !lacks_slot {
-                    client
-                        .server_state
-                        .env
-                        .spawn
-                        .run_cpu_bound(&mut || replies = runner.run_commands(keys, &commands));
-                }
-                script_slot.take_if(|_| keys.accessed_only_loaded_keys());
-                replies
-            };
-            let outcome = client.run_transaction(&permit, names.clone(), (access, None), watched, run).await;
-            if lacks_slot {
-                // Nothing has run and the keys are unlocked again, so waiting for a slot blocks no other
-                // transaction.
-                script_slot = Some(slots.acquire_permit(client.user_name()).await?);
-            } else if runner.run_pending_key_scan().await? {
-                listings += 1;
-            } else {
-                runner.finish_transaction(matches!(outcome, Ok(Some(_))));
-                return outcome;
-            }
-        }
-        fail_with_reply(format!(
-            "ERR a script may call KEYS, SCAN and DBSIZE at most {KEY_SCANS_PER_TRANSACTION_MAX} times"
-        ))
+        client.run_block(&permit, &block, watched).await
     }
 }

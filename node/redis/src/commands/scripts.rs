@@ -46,6 +46,10 @@ pub(crate) struct TransactionRunner<'a> {
     run_time_left: Duration,
 }
 
+pub(super) fn is_evalsha(args: Args<'_>) -> bool {
+    args[0].eq_ignore_ascii_case(b"evalsha")
+}
+
 /// Splits the arguments of `EVAL` or `EVALSHA` into `KEYS` and `ARGV`.
 pub(super) fn split_keys_and_argv(args: Args<'_>) -> CommandResult<(Args<'_>, Args<'_>)> {
     let Ok(count) = usize::try_from(parse_integer(args[2])?) else {
@@ -90,7 +94,7 @@ impl<'a> TransactionRunner<'a> {
             deadline.check_not_expired().or_else(|exceeded| fail_with_reply(format!("ERR {exceeded}")))?;
             keys.run_and_count_reply_bytes(|keys| match &command.kind {
                 CommandKind::KeyCommand(key_command) => self.run_key_command(keys, key_command, args),
-                _ => self.run_eval_command(keys, *command, args, &deadline),
+                _ => self.run_eval_command(keys, args, &deadline),
             })
         };
         let replies = commands.iter().map(run).collect();
@@ -159,12 +163,11 @@ impl<'a> TransactionRunner<'a> {
     fn run_eval_command(
         &mut self,
         keys: &mut Transaction<'_>,
-        command: Command,
         args: Args<'_>,
         deadline: &ScriptDeadline,
     ) -> CommandResult {
         let scripts = &self.client.server_state.script_cache;
-        let is_hash = command.name == "evalsha";
+        let is_hash = is_evalsha(args);
         let unknown = || Reply::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned());
         if is_hash && args[1].len() != 40 {
             return Ok(unknown());

@@ -358,7 +358,7 @@ impl KeyCommand {
     }
 
     /// Runs a single-key command, appends its reply to `output`, and returns its write. The reply is invalid if
-    /// this sets the planner's `needs_shards`.
+    /// this sets the planner's `needs_transaction`.
     #[inline]
     pub(crate) fn run_on_key(
         &self,

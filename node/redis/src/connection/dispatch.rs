@@ -50,10 +50,13 @@ impl Connection {
                 .enqueue_command(&self.client_context, command, parts)
                 .encode(self.protocol_version, &mut self.pipeline.staged_replies);
         }
+        if self.try_start_key_block(command, &parts) {
+            return;
+        }
         let service = self.client_context.server_state.key_service.clone();
         match &command.spec().kind {
             CommandKind::KeyCommand(key_command) => {
-                return self.start_key_command(command, key_command, &args).await;
+                return self.start_key_command(command, key_command, &args);
             }
             CommandKind::ConnectionOrServer | CommandKind::Subscription => {}
             CommandKind::TransactionControl if matches!(command.name, "multi" | "discard") => {}

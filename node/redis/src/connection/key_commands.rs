@@ -4,17 +4,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 use sojourn_base::telemetry::CommandCountBatch;
 use sojourn_model::session::Key;
+use sojourn_service::access::Role;
 use sojourn_service::service::RequestPermit;
-use sojourn_service::service::keys::{AttemptError, PREFETCH_BATCH_SIZE, RedisFastPathContext};
+use sojourn_service::service::keys::{PREFETCH_BATCH_SIZE, RedisFastPathContext};
 
 use super::Connection;
 use super::pipeline::ReplyPipeline;
+use super::request::{OwnedRequest, attempt_on_key};
 use super::waiting_command::WaitingCommand;
 use crate::client::ClientContext;
-use crate::commands::{Args, Command, KeyCommand};
+use crate::commands::{Args, Command, KeyBlock, KeyCommand, MultiExecState};
 use crate::protocol::{CommandReader, ProtocolVersion, RawCommand, Reply};
 
 /// How long a connection starts commands before other connections get their turn. It bounds how long a client
@@ -155,26 +158,24 @@ impl Connection {
         next
     }
 
-    /// Starts a command that reads or writes any number of keys. First waits for the in-flight commands that
-    /// conflict with it. Two commands conflict if they share a key and at least one of them writes.
-    pub(super) async fn start_key_command(
+    /// Starts a command that reads or writes any number of keys.
+    pub(super) fn start_key_command(
         &mut self,
         command: Command,
         key_command: &'static KeyCommand,
         args: Args<'_>,
     ) {
         let client = &self.client_context;
-        let mut keys: SmallVec<[Key; 1]> = key_command
-            .key_names(args)
-            .map(|name| client.server_state.key_service.record_key(client.namespace(), name))
-            .collect();
+        let service = &client.server_state.key_service;
+        let mut keys: SmallVec<[Key; 1]> =
+            key_command.key_names(args).map(|name| service.record_key(client.namespace(), name)).collect();
         keys.sort_unstable();
-        self.pipeline.wait_for_conflicting_commands(&keys, key_command.access.may_write).await;
         let request = KeyCommandInvocation { command, key_command, args };
         if let [key] = keys[..]
-            && let Some(mut batch) = client.server_state.key_service.begin_batch(client.namespace())
+            && !self.pipeline.has_conflicting_command(&keys, key_command.access.may_write)
+            && let Some(mut batch) = service.begin_batch(client.namespace())
         {
-            let mut tally = client.server_state.key_service.counters().redis().start_command_count_batch();
+            let mut tally = service.counters().redis().start_command_count_batch();
             return start_single_key_command(
                 client,
                 &mut self.pipeline,
@@ -184,21 +185,68 @@ impl Connection {
                 request,
             );
         }
-        let span = client.server_state.key_service.start_span(command.name_for_audit_log(), "");
+        let span = service.start_span(command.name_for_audit_log(), "");
         match span
             .in_scope(|| client.acquire_permit_for(key_command.method_for(command, args), client.namespace()))
         {
-            Ok(permit) => WaitingCommand::enqueue(
+            Ok(permit) => WaitingCommand::start_in_order(
                 client,
                 &mut self.pipeline,
                 self.protocol_version,
                 (permit, span),
                 keys,
-                request,
-            )
-            .spawn(None),
+                request.into(),
+            ),
             Err(denied) => self.queue_reply(command, &denied),
         }
+    }
+
+    /// Starts `EXEC` or a script if it uses only one key. Otherwise, returns `false` and changes nothing.
+    pub(super) fn try_start_key_block(&mut self, command: Command, parts: &[Bytes]) -> bool {
+        let client = self.client_context.clone();
+        let server = &client.server_state;
+        let block = match command.name {
+            "exec" => self
+                .multi_exec_state
+                .unconditional_commands()
+                .and_then(|queued| KeyBlock::new(server, command, queued)),
+            "eval" | "evalsha" => KeyBlock::new(server, command, &[(command, parts.to_vec())]),
+            _ => None,
+        };
+        // In a transaction, only the commands that write are denied.
+        let Some(block) = block.filter(|_| client.caller.has_role(Role::App, client.namespace())) else {
+            return false;
+        };
+        if block.is_multi() {
+            self.multi_exec_state = MultiExecState::default();
+        }
+        let span = server.key_service.start_span(command.name_for_audit_log(), "");
+        let permit = match span.in_scope(|| client.acquire_permit(command.name_for_audit_log(), Role::Read)) {
+            Ok(permit) => permit,
+            Err(denied) => {
+                self.queue_reply(command, &denied);
+                return true;
+            }
+        };
+        block.cache_scripts(server);
+        let key = server.key_service.record_key(client.namespace(), &block.key_name);
+        let keys = smallvec::smallvec![key];
+        let pipeline = &mut self.pipeline;
+        let version = self.protocol_version;
+        let is_next = !pipeline.has_conflicting_command(&keys, true);
+        let request = OwnedRequest::Block(block);
+        let Some(mut batch) = is_next.then(|| server.key_service.begin_batch(client.namespace())).flatten()
+        else {
+            WaitingCommand::start_in_order(&client, pipeline, version, (permit, span), keys, request);
+            return true;
+        };
+        let destination = (&mut pipeline.staged_replies, &mut pipeline.unacknowledged_writes);
+        match span.in_scope(|| request.attempt(&client, version, (&mut batch, &permit), key, destination)) {
+            Ok(()) => pipeline.unacknowledged_writes.add_span(span),
+            Err(wait) => WaitingCommand::enqueue(&client, pipeline, version, (permit, span), keys, request)
+                .forward_or_spawn(&batch, key, wait),
+        }
+        true
     }
 }
 
@@ -220,43 +268,26 @@ fn start_single_key_command(
     match client.acquire_permit_for(key_command.method_for(command, args), client.namespace()) {
         Ok(permit) if try_lazy_refresh(client, pipeline, version, (batch, &permit), key, request) => {}
         Ok(permit) => {
-            let mut planner = client.new_write_planner();
-            let attempted = batch.attempt_request(
-                &permit,
-                key,
-                key_command.access_for(command, args),
-                &mut pipeline.unacknowledged_writes,
-                |key_view, context| {
-                    key_command.run_on_key(
-                        args,
-                        (key_view, context),
-                        &mut planner,
-                        version,
-                        &mut pipeline.staged_replies,
-                    )
-                },
+            let attempted = attempt_on_key(
+                client,
+                version,
+                (batch, &permit),
+                (key, key_command.access_for(command, args)),
+                (&mut pipeline.staged_replies, &mut pipeline.unacknowledged_writes),
+                |state, planner, output| key_command.run_on_key(args, state, planner, version, output),
             );
-            if attempted.is_err() || planner.needs_shards {
-                // The handler may already have written a reply, but the attempt changed nothing.
-                pipeline.staged_replies.truncate(reply_start);
-            }
-            match attempted {
-                Ok(()) if planner.needs_shards => {
-                    drop(entered);
-                    let keys = smallvec::smallvec![key];
-                    return WaitingCommand::enqueue(client, pipeline, version, (permit, span), keys, request)
-                        .spawn(None);
-                }
-                Ok(()) => client.apply_commit_effects(planner.commit_effects),
-                Err(AttemptError::Failed(failure)) => {
-                    Reply::from(failure).encode(version, &mut pipeline.staged_replies)
-                }
-                Err(AttemptError::MustWait(wait)) => {
-                    drop(entered);
-                    let keys = smallvec::smallvec![key];
-                    return WaitingCommand::enqueue(client, pipeline, version, (permit, span), keys, request)
-                        .forward_or_spawn(batch, key, wait);
-                }
+            if let Err(wait) = attempted {
+                drop(entered);
+                let keys = smallvec::smallvec![key];
+                return WaitingCommand::enqueue(
+                    client,
+                    pipeline,
+                    version,
+                    (permit, span),
+                    keys,
+                    request.into(),
+                )
+                .forward_or_spawn(batch, key, wait);
             }
         }
         Err(denied) => denied.encode(version, &mut pipeline.staged_replies),

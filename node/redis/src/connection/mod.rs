@@ -7,6 +7,7 @@ mod dispatch;
 mod key_commands;
 mod login;
 mod pipeline;
+mod request;
 mod waiting_command;
 
 use std::future::poll_fn;

@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 use sojourn_base::transport::BufferMemoryGuard;
 use sojourn_model::session::Key;
 use sojourn_service::service::keys::{RedisKeyService, UnacknowledgedWrites};
+use tokio::sync::oneshot;
 
 /// The maximum number of reply segments that one connection can queue. A segment contains the replies of one
 /// or more consecutive commands.
@@ -81,6 +82,16 @@ impl PipelinedReplyBatch {
             self.keys_used_by_running_command = InFlightKeyAccess::default();
         }
     }
+}
+
+/// Returns `false` if the writes may have been lost, so that their connection must close.
+pub(super) async fn wait_until_acknowledged(service: &RedisKeyService, writes: UnacknowledgedWrites) -> bool {
+    let Err(failure) = service.wait_until_acknowledged(writes).await else { return true };
+    sojourn_base::warn!(
+        reason = failure.reason().as_str(),
+        "closing a Redis connection because its writes cannot be acknowledged"
+    );
+    false
 }
 
 /// The unsent replies of one connection, in command order. A reply passes through up to three buffers:
@@ -178,16 +189,8 @@ impl ReplyPipeline {
         }
         let unacknowledged = std::mem::take(&mut self.unacknowledged_writes);
         let service = service.clone();
-        let acknowledge = async move {
-            let acknowledged = service.wait_until_acknowledged(unacknowledged).await;
-            let log = |failure: sojourn_base::status::Failure| {
-                sojourn_base::warn!(
-                    reason = failure.reason().as_str(),
-                    "closing a Redis connection because its writes cannot be acknowledged"
-                );
-            };
-            acknowledged.map_err(log).ok().map(|()| replies)
-        };
+        let acknowledge =
+            async move { wait_until_acknowledged(&service, unacknowledged).await.then_some(replies) };
         // The writes are already applied, so later commands on their keys need not wait. The write flag only
         // makes `wait_for_earlier_commands` wait for the acknowledgment.
         let keys_used_by_running_command = InFlightKeyAccess { keys: SmallVec::new(), is_write: true };
@@ -220,6 +223,32 @@ impl ReplyPipeline {
     fn push_segment(&mut self, segment: PipelinedReplyBatch) {
         self.queued_reply_bytes += segment.size_bytes;
         self.queued_segments.push_back(segment);
+    }
+
+    /// Like [`Self::wait_for_conflicting_commands`], but the connection need not wait. The future must be polled to its
+    /// end, because the replies of those commands now pass through it.
+    pub(super) fn take_conflicting_commands(
+        &mut self,
+        keys: &[Key],
+        writes: bool,
+    ) -> impl Future<Output = ()> + Send + use<> {
+        let mut taken = SmallVec::<[_; 1]>::new();
+        for segment in &mut self.queued_segments {
+            let access = &mut segment.keys_used_by_running_command;
+            if let Err(pending) = &mut segment.replies_or_future
+                && access.conflicts_with(keys, writes)
+            {
+                let (sender, receiver) = oneshot::channel();
+                taken.push((std::mem::replace(pending, Box::pin(async { receiver.await.ok()? })), sender));
+                // Whatever conflicts with these keys now conflicts with the new write, which is later.
+                access.keys.retain(|key| !writes || keys.binary_search(key).is_err());
+            }
+        }
+        async move {
+            for (pending, sender) in taken {
+                drop(sender.send(pending.await));
+            }
+        }
     }
 
     /// Waits for the in-flight commands that conflict with a new command on `keys`. Two commands conflict if

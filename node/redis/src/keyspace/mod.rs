@@ -262,7 +262,7 @@ impl<'r> Transaction<'r> {
         // A new branch needs more keys, so the nonce is never stored. The transaction reports any error.
         let Ok(CommandHandlerOutcome::Commit(mut writes)) = self.plan_writes_to_commit(planner, &mut || 0)
         else {
-            planner.needs_shards = true;
+            planner.needs_transaction = true;
             return None;
         };
         writes.pop().map(|(_, write)| write)

@@ -73,7 +73,7 @@ pub(crate) struct WritePlanner<'a> {
     /// Whether to collect keyspace notifications. They are needed only if some client is subscribed.
     pub(crate) collects_keyspace_events: bool,
     /// Set if a command that was given only its key's record must run again as a transaction.
-    pub(crate) needs_shards: bool,
+    pub(crate) needs_transaction: bool,
     pub(crate) commit_effects: CommitEffects,
 }
 

@@ -20,6 +20,7 @@ const SCRIPT_SOURCE_BYTES_MAX: usize = 256 << 10;
 /// with a larger heap is dropped. This bounds the interpreter's cache of compiled scripts. It also prevents
 /// leftover garbage from using up the next script's memory limit.
 const REUSED_INTERPRETER_HEAP_BYTES_MAX: usize = 1 << 20;
+const SMALL_SCRIPT_MEMORY_BYTES_MAX: usize = 2 * REUSED_INTERPRETER_HEAP_BYTES_MAX;
 
 thread_local! {
     static IDLE_INTERPRETER: Cell<Option<Interpreter>> = const { Cell::new(None) };
@@ -43,7 +44,27 @@ pub(crate) fn run_script(
     deadline: &ScriptDeadline,
     call: &mut dyn FnMut(&[&[u8]]) -> Reply,
 ) -> Result<Reply, Reply> {
-    with_interpreter(|interpreter| {
+    run_with_memory_limit(script, deadline, SCRIPT_MEMORY_BYTES_MAX, call)
+}
+
+/// Like [`run_script`], with so little memory that no instruction is slow. Returns `None` after any error, because that
+/// limit may have caused it. The writes must then be discarded.
+pub(crate) fn try_small_script(
+    script: &ScriptInvocation<'_>,
+    deadline: &ScriptDeadline,
+    call: &mut dyn FnMut(&[&[u8]]) -> Reply,
+) -> Option<Reply> {
+    let reply = run_with_memory_limit(script, deadline, SMALL_SCRIPT_MEMORY_BYTES_MAX, call).ok()?;
+    (!matches!(reply, Reply::Error(_))).then_some(reply)
+}
+
+fn run_with_memory_limit(
+    script: &ScriptInvocation<'_>,
+    deadline: &ScriptDeadline,
+    memory_bytes_max: usize,
+    call: &mut dyn FnMut(&[&[u8]]) -> Reply,
+) -> Result<Reply, Reply> {
+    with_interpreter(memory_bytes_max, |interpreter| {
         let function = match interpreter.validate_and_compile_script(script.source) {
             Ok(function) => function,
             Err(invalid) => return Ok(invalid),
@@ -57,12 +78,18 @@ pub(crate) fn run_script(
 
 /// Checks that a script compiles, without running it.
 pub(crate) fn check_syntax(text: &[u8]) -> Result<(), Reply> {
-    with_interpreter(|interpreter| interpreter.validate_and_compile_script(text).map(drop))
+    with_interpreter(SCRIPT_MEMORY_BYTES_MAX, |interpreter| {
+        interpreter.validate_and_compile_script(text).map(drop)
+    })
 }
 
-fn with_interpreter<T>(task: impl FnOnce(&Interpreter) -> Result<T, Reply>) -> Result<T, Reply> {
+fn with_interpreter<T>(
+    memory_bytes_max: usize,
+    task: impl FnOnce(&Interpreter) -> Result<T, Reply>,
+) -> Result<T, Reply> {
     let interpreter =
         IDLE_INTERPRETER.take().map_or_else(Interpreter::new, Ok).map_err(lua_error_to_reply)?;
+    interpreter.lua.set_memory_limit(memory_bytes_max).map_err(lua_error_to_reply)?;
     let outcome = task(&interpreter);
     if interpreter.lua.used_memory() <= REUSED_INTERPRETER_HEAP_BYTES_MAX {
         IDLE_INTERPRETER.set(Some(interpreter));
@@ -95,7 +122,6 @@ impl Interpreter {
             lua.create_function(errors::handle_uncaught_error)?,
         ))?;
         let compiled_scripts = lua.create_table()?;
-        lua.set_memory_limit(SCRIPT_MEMORY_BYTES_MAX)?;
         Ok(Self { run_script_in_sandbox_fn, compiled_scripts, lua })
     }
 

@@ -3,6 +3,7 @@
 mod cache;
 mod errors;
 mod interpreter;
+mod key_usage;
 mod library;
 mod limits;
 mod shebang;
@@ -14,7 +15,8 @@ mod values;
 use std::fmt::Write as _;
 
 pub(crate) use cache::ScriptCache;
-pub(crate) use interpreter::{ScriptInvocation, check_syntax, run_script};
+pub(crate) use interpreter::{ScriptInvocation, check_syntax, run_script, try_small_script};
+pub(crate) use key_usage::find_calls_on_first_key;
 pub(crate) use limits::{ScriptDeadline, TRANSACTION_EXECUTION_TIME_MAX};
 pub(crate) use slots::{ScriptConcurrencyLimiter, ScriptExecutionPermit};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use sojourn_model::session::{Dot, Partition, ReplicaId};
 
-use super::Replication;
+use super::{Replication, ReplicationContext};
 use crate::Consistency;
 use crate::acks::AckShortfall;
 use crate::reachability::{UNRESPONSIVE_PEER_WAIT_MAX, wait_for_replicas_to_confirm_write};
@@ -37,10 +37,25 @@ impl Replication {
         .await
     }
 
+    /// Unstable. Waits until the other replicas have synced a write with the `ack` flag, as far as it needs to survive a
+    /// crash of the whole region. The caller syncs this node's log.
+    #[doc(hidden)]
+    pub async fn wait_for_region_sync(&self, partition: Partition, dot: Dot) {
+        self.context.wait_for_region_sync(partition, dot).await;
+    }
+
     /// Returns how long a forwarded request may go without a response before `replica` is suspected to be
     /// down.
     #[must_use]
     pub fn failure_suspicion_timeout(&self, replica: ReplicaId) -> Duration {
         self.context.state.lock().core.round_trip_time(replica) + UNRESPONSIVE_PEER_WAIT_MAX
+    }
+}
+
+impl ReplicationContext {
+    pub(super) async fn wait_for_region_sync(&self, partition: Partition, dot: Dot) {
+        let set_changes = &self.partition_ownership.view_change_notifier;
+        let is_durable = |synced: &_| self.state.lock().core.is_durable_in_region(partition, synced);
+        self.confirmation_tracker.wait_until(partition, dot, set_changes, is_durable).await;
     }
 }

@@ -42,6 +42,9 @@ impl ReplicationContext {
             input,
             CoreInput::Event(Connected { .. } | Disconnected { .. } | Topology(_)) | CoreInput::Tick(_)
         );
+        let linked_peer =
+            if let CoreInput::Event(Connected { peer, .. }) = input { Some(peer.replica) } else { None };
+        let mut in_sync_inputs = Vec::new();
         {
             let mut state = self.state.lock();
             // Read the clock under the lock, so that no write is acknowledged under a lease that expired earlier.
@@ -56,9 +59,10 @@ impl ReplicationContext {
                 self.partition_ownership.timer_reschedule_notifier.notify_one();
             }
             if output.has_in_sync_update {
-                self.partition_ownership.publish_leases_and_owners(core, is_new_topology);
-                self.publish_in_sync_status(core);
+                self.publish_view(&mut state, is_new_topology);
+                self.publish_in_sync_status(&state.core);
             }
+            let ReplicationDriverState { core, ack_waiters, .. } = &mut *state;
             if may_confirm || output.has_in_sync_update {
                 ack_waiters.wake_unblocked(core, now.monotonic);
             }
@@ -79,7 +83,14 @@ impl ReplicationContext {
             for effect in output.effects {
                 async_effects.extend(state.execute_effect(effect, urgency, &*self.local_replica));
             }
+            if let Some(peer) = linked_peer {
+                in_sync_inputs = self.report_link_to_commits(&mut state, peer);
+            }
+            if output.has_in_sync_update {
+                in_sync_inputs.extend(self.follow_in_sync_set(&mut state));
+            }
         }
+        self.handle_in_sync_inputs(in_sync_inputs);
         self.peer_progress_notifier.notify_waiters();
         for work in async_effects {
             self.spawn_effect(work);

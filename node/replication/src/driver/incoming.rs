@@ -22,6 +22,7 @@ use tonic::Streaming;
 use tracing::Span;
 
 use super::ReplicationContext;
+use super::commits::wire::PartialMessage;
 use super::link::LinkCloseReason;
 use super::outgoing::AckUrgency;
 use super::shedding::{PAUSE_AFTER_SHED_PART, may_end_sessions};
@@ -74,6 +75,7 @@ struct FrameReader<'a> {
     /// The size of the consecutive batches whose acknowledgment may have been held back.
     unhurried_bytes: usize,
     queued_bytes: usize,
+    partial_commit_message: PartialMessage,
     /// The time spent on frames since the last yield.
     handling_time: Duration,
     /// Why no more frames can be read. The link closes once the queued batches are applied.
@@ -164,6 +166,14 @@ impl FrameReader<'_> {
                 self.queue(OrderedFrame::ReceiptRequest(request), bytes);
             }
             InboundFrame::Command(frame) => self.context.handle_command_frame(self.peer, self.link_id, frame),
+            InboundFrame::Commit(message) => {
+                self.context.handle_commit_message(self.peer, self.link_id, message)
+            }
+            InboundFrame::CommitPart(part) => {
+                if let Some(message) = self.partial_commit_message.push(&part)? {
+                    self.context.handle_commit_message(self.peer, self.link_id, message);
+                }
+            }
             InboundFrame::ResourceUsage(usage) => self.context.record_resource_usage(self.peer, usage),
             InboundFrame::Region(message) => {
                 if let RegionMessage::InSync(Message::Report(report)) = &message
@@ -207,6 +217,7 @@ impl ReplicationContext {
             batches: VecDeque::new(),
             unhurried_bytes: 0,
             queued_bytes: 0,
+            partial_commit_message: PartialMessage::default(),
             handling_time: Duration::ZERO,
             end: None,
         };

@@ -4,6 +4,7 @@ pub(crate) mod ack_waiters;
 mod barrier;
 mod broadcasting;
 pub(crate) mod commands;
+pub(crate) mod commits;
 mod confirmations;
 mod cpu_pressure;
 mod dial;
@@ -48,6 +49,7 @@ use sojourn_membership::{Membership, MembershipWatch};
 use sojourn_model::session::{Origin, ReplicaId};
 use sojourn_proto::cluster::v1::InSyncStatus;
 use sojourn_proto::replication::v1 as pb;
+use sojourn_storage::engine::Engine;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -65,6 +67,7 @@ pub use crate::compat::driver::*;
 
 use self::ack_waiters::AckWaiters;
 use self::commands::CommandForwarding;
+use self::commits::{CommitState, Commits};
 use self::cpu_pressure::CpuPressure;
 use self::forwarding::ForwardRpc;
 use self::key_requests::{RedisKeyRequestHandler, RedisKeysRpc};
@@ -105,6 +108,7 @@ pub(crate) struct ReplicationContext {
     pub(crate) redis_key_request_handler: OnceLock<Weak<dyn RedisKeyRequestHandler>>,
     pub(crate) partition_ownership: PartitionOwnershipState,
     commands: CommandForwarding,
+    commits: Commits,
     /// Links with nodes that do not support this data format are rejected.
     required_data_format: AtomicU32,
     pub(crate) is_rebuilding: AtomicBool,
@@ -135,6 +139,7 @@ pub(crate) struct ReplicationDriverState {
     pub(crate) core: ReplicationCore,
     rng: StdRng,
     ack_waiters: AckWaiters,
+    commits: CommitState,
     cpu_pressure: CpuPressure,
     heartbeats_requested_at: Duration,
     links: BTreeMap<ReplicaId, OpenLink>,
@@ -171,7 +176,27 @@ impl Replication {
         config: ReplicationConfig,
         env: Environment,
     ) -> Arc<Self> {
+        Self::start_with_storage(
+            (local_replica, None),
+            membership,
+            peer_channels,
+            sync_and_link_loss_reporter,
+            config,
+            env,
+        )
+    }
+
+    /// Staged commits need the engine behind the replica.
+    pub(crate) fn start_with_storage(
+        (local_replica, engine): (Arc<dyn Replica>, Option<Arc<Engine>>),
+        membership: MembershipWatch,
+        peer_channels: Arc<dyn PeerChannels>,
+        sync_and_link_loss_reporter: Arc<dyn MembershipReporter>,
+        config: ReplicationConfig,
+        env: Environment,
+    ) -> Arc<Self> {
         let local_origin = local_replica.origin();
+        let (commits, commit_state) = Commits::open(local_origin.replica, engine);
         let topology = Topology::new(local_origin, &membership.borrow());
         let now = env.clock.now();
         let mut core = ReplicationCore::new(config.clone(), topology, local_replica.clock_bounds(), now);
@@ -180,12 +205,13 @@ impl Replication {
         local_replica.allow_serving_requests_until(core.may_serve_local_data_until());
         let rng = env.rng.fork("replication.core");
         let partition_ownership = PartitionOwnershipState::default();
-        partition_ownership.publish_leases_and_owners(&core, true);
+        partition_ownership.publish_leases_and_owners(&core, true, false);
         let in_sync_status_sender = watch::Sender::new(core.in_sync().status());
         let state = ReplicationDriverState {
             core,
             rng,
             ack_waiters: AckWaiters::default(),
+            commits: commit_state,
             cpu_pressure: CpuPressure::default(),
             heartbeats_requested_at: Duration::ZERO,
             links: BTreeMap::new(),
@@ -197,6 +223,7 @@ impl Replication {
         let context = Arc::new(ReplicationContext {
             is_full: AtomicBool::new(false),
             commands: CommandForwarding::new(local_origin.incarnation, config.forward_bytes_max),
+            commits,
             local_origin,
             local_replica,
             membership,
@@ -228,6 +255,9 @@ impl Replication {
             disk_fault_reports_sender: watch::Sender::default(),
             state: Mutex::new(state),
         });
+        // A region of one node has its set from the start.
+        let inputs = context.follow_in_sync_set(&mut context.state.lock());
+        context.handle_in_sync_inputs(inputs);
         context.spawn_worker("replication.membership", context.clone().watch_membership());
         context.spawn_worker("replication.timer", context.clone().run_tick_loop());
         context.spawn_worker("replication.push", context.clone().push_local_writes_to_peers(barriers));
@@ -346,7 +376,9 @@ impl Replication {
     pub async fn shutdown(&self) {
         self.context.shutdown_token.cancel();
         // No tick will end their wait anymore.
-        self.context.state.lock().ack_waiters = AckWaiters::default();
+        let mut state = self.context.state.lock();
+        state.ack_waiters = AckWaiters::default();
+        state.commits.abandon_waiters();
     }
 }
 

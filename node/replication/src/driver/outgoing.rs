@@ -1,9 +1,12 @@
 //! Encodes a link's outgoing frames. Entries that are already queued are combined into one batch, but a batch
 //! never waits for more entries.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::Stream;
+use prost::Message;
 use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::frame::Kind;
 use sojourn_storage::engine::LogEntry;
@@ -11,12 +14,14 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::sent_bytes::SentBytes;
-use super::{region_wire, wire};
-use crate::batch;
+use super::{commits, region_wire, wire};
 use crate::core::{PeerControlMessage, RegionMessage};
+use crate::{batch, commit};
 
 /// Larger batches are split, and other tasks run after encoding this much.
 const BYTES_PER_YIELD: usize = 128 << 10;
+/// A larger commit message is sent in parts, which take turns with other frames so that no lease expires.
+const COMMIT_PART_BYTES: usize = 64 << 10;
 
 /// Whether a client may be waiting for the acknowledgment of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +37,7 @@ pub(super) enum PeerSendQueueItem {
     Frame(Kind),
     Message(PeerControlMessage),
     Region(RegionMessage),
+    Commit(commit::Message),
 }
 
 /// The encoder, batch limits and byte counters for the sending side of one link.
@@ -49,6 +55,10 @@ struct OutgoingFrameStreamState {
     queue: mpsc::Receiver<PeerSendQueueItem>,
     /// An item that was dequeued but could not join the previous batch. It is sent next.
     item_deferred_to_next_frame: Option<PeerSendQueueItem>,
+    /// The unsent parts of large commit messages.
+    commit_parts: VecDeque<pb::CommitPart>,
+    /// The bytes of entries that were sent since the last of those parts.
+    bytes_since_commit_part: usize,
     bytes_since_yield: usize,
     writer: LinkWriter,
     close_token: CancellationToken,
@@ -65,6 +75,8 @@ pub(super) fn outgoing_frames(
     let state = OutgoingFrameStreamState {
         queue,
         item_deferred_to_next_frame: None,
+        commit_parts: VecDeque::new(),
+        bytes_since_commit_part: 0,
         bytes_since_yield: 0,
         writer,
         close_token,
@@ -83,6 +95,11 @@ impl OutgoingFrameStreamState {
             self.bytes_since_yield = 0;
             tokio::task::yield_now().await;
         }
+        let is_part_due = self.bytes_since_commit_part >= COMMIT_PART_BYTES
+            || self.item_deferred_to_next_frame.is_none() && self.queue.is_empty();
+        if is_part_due && !self.commit_parts.is_empty() {
+            return self.next_commit_part();
+        }
         let outgoing = match self.item_deferred_to_next_frame.take() {
             Some(next) => next,
             None => tokio::select! {
@@ -94,10 +111,31 @@ impl OutgoingFrameStreamState {
             PeerSendQueueItem::Message(message) => wire::encode_message(message),
             PeerSendQueueItem::Region(message) => region_wire::encode(message),
             PeerSendQueueItem::Frame(kind) => wire::frame_without_traces(kind),
+            PeerSendQueueItem::Commit(message) => self.build_commit_frame(&message)?,
             PeerSendQueueItem::Entries { entries, peer_should_relay_to_its_region, urgency } => {
                 self.build_batch_frame(entries, peer_should_relay_to_its_region, urgency)
             }
         })
+    }
+
+    fn build_commit_frame(&mut self, message: &commit::Message) -> Option<pb::Frame> {
+        let message = commits::wire::encode(message);
+        if message.encoded_len() <= COMMIT_PART_BYTES {
+            return Some(wire::frame_without_traces(Kind::Commit(message)));
+        }
+        let mut rest = Bytes::from(message.encode_to_vec());
+        while !rest.is_empty() {
+            let data = rest.split_to(rest.len().min(COMMIT_PART_BYTES));
+            self.commit_parts.push_back(pb::CommitPart { data, is_last: rest.is_empty() });
+        }
+        self.next_commit_part()
+    }
+
+    fn next_commit_part(&mut self) -> Option<pb::Frame> {
+        let part = self.commit_parts.pop_front().filter(|_| !self.close_token.is_cancelled())?;
+        self.bytes_since_commit_part = 0;
+        self.bytes_since_yield += part.data.len();
+        Some(wire::frame_without_traces(Kind::CommitPart(part)))
     }
 
     /// Encodes `entries` as one batch, together with as many queued entries as fit the batch limits.
@@ -147,6 +185,7 @@ impl OutgoingFrameStreamState {
             }
         }
         self.bytes_since_yield += bytes;
+        self.bytes_since_commit_part = self.bytes_since_commit_part.saturating_add(bytes);
         let compress_bytes_min = self.writer.compress_bytes_min;
         let bytes = self.writer.encoder.encode(&entries, relay, compress_bytes_min);
         let batch = match urgency {

@@ -6,8 +6,8 @@ use parking_lot::RwLockReadGuard;
 use sojourn_model::session::{Partition, ReplicaId};
 use tokio::sync::futures::Notified;
 
-use super::Replication;
 use super::ack_waiters::{AwaitedWrites, RegionAck};
+use super::{Replication, ReplicationContext};
 use crate::core::{Event, FailoverStatus};
 use crate::region::{LEASE_RENEWAL_LEAD_TIME, PartitionOwnershipView};
 
@@ -58,16 +58,26 @@ impl Replication {
         failover_status: FailoverStatus,
         timeout: Duration,
     ) -> RegionAck {
-        let shared = &self.context;
+        self.context.wait_for_region(writes, failover_status, timeout).await
+    }
+}
+
+impl ReplicationContext {
+    pub(super) async fn wait_for_region(
+        &self,
+        writes: Vec<(Partition, u64)>,
+        failover_status: FailoverStatus,
+        timeout: Duration,
+    ) -> RegionAck {
         let mut result = {
-            let mut state = shared.state.lock();
-            let now = shared.env.clock.monotonic();
+            let mut state = self.state.lock();
+            let now = self.env.clock.monotonic();
             state.await_acks(AwaitedWrites::new(writes, failover_status, now, timeout), true, now)
         };
         if let Ok(ack) = result.try_recv() {
             return ack;
         }
-        shared.partition_ownership.replicate_now_notifier.notify_one();
+        self.partition_ownership.replicate_now_notifier.notify_one();
         result.await.unwrap_or(RegionAck::TimedOut)
     }
 }

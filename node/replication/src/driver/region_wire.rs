@@ -81,10 +81,10 @@ pub(super) fn decode_evictions(evictions: pb::Evictions) -> Result<RegionMessage
     decode_nodes(evictions.replica_ids).map(RegionMessage::Evictions)
 }
 
-fn decode_nodes(ids: Vec<u32>) -> Result<Nodes, FrameError> {
+pub(super) fn decode_nodes(ids: Vec<u32>) -> Result<Nodes, FrameError> {
     ids.into_iter().map(decode_id).collect()
 }
 
-fn decode_id(id: u32) -> Result<ReplicaId, FrameError> {
+pub(super) fn decode_id(id: u32) -> Result<ReplicaId, FrameError> {
     u16::try_from(id).map(ReplicaId).map_err(|_| FrameError)
 }

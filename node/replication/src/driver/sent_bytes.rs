@@ -54,7 +54,9 @@ impl SentBytes {
                 | Kind::Applied(_)
                 | Kind::ReceiptRequest(_)
                 | Kind::Receipt(_)
-                | Kind::Verdict(_),
+                | Kind::Verdict(_)
+                | Kind::Commit(_)
+                | Kind::CommitPart(_),
             ) => &self.write_replication_bytes,
             // Forwarded requests are not replication traffic.
             Some(Kind::RedisCommands(_) | Kind::RedisReplies(_)) => return,

@@ -10,12 +10,12 @@ use sojourn_proto::replication::v1::frame::Kind;
 use sojourn_storage::engine::{DiskHighWaterMark, LogEntry, LogGap};
 
 use super::commands::CommandFrame;
-use super::region_wire;
+use super::{commits, region_wire};
 use crate::core::{
     Heartbeat, LeaseGrant, LeaseRequest, PartitionDigests, PeerControlMessage, RegionMessage,
     RetiredOriginsByPartition, SharedPartitionHashes, WriteConfirmation,
 };
-use crate::vectors;
+use crate::{commit, vectors};
 
 /// The error for a received frame that is malformed or has an unknown type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,6 +29,8 @@ pub(super) enum InboundFrame {
     UnhurriedBatch(Bytes),
     ReceiptRequest(pb::ReceiptRequest),
     Command(CommandFrame),
+    Commit(commit::Message),
+    CommitPart(pb::CommitPart),
     ResourceUsage(pb::ResourceUsage),
     ControlMessage(PeerControlMessage),
     Region(RegionMessage),
@@ -160,6 +162,8 @@ pub(super) fn decode_frame(frame: pb::Frame) -> Result<InboundFrame, FrameError>
         Kind::RedisReplies(replies) => return Ok(InboundFrame::Command(CommandFrame::Replies(replies))),
         Kind::Receipt(receipt) => return Ok(InboundFrame::Command(CommandFrame::Receipt(receipt))),
         Kind::Verdict(verdict) => return Ok(InboundFrame::Command(CommandFrame::Verdict(verdict))),
+        Kind::Commit(message) => return commits::wire::decode(message).map(InboundFrame::Commit),
+        Kind::CommitPart(part) => return Ok(InboundFrame::CommitPart(part)),
         Kind::InSyncReport(report) => return region_wire::decode_report(report).map(InboundFrame::Region),
         Kind::ResourceUsage(usage) => return Ok(InboundFrame::ResourceUsage(usage)),
         Kind::HeartbeatRequest(_) => return Ok(InboundFrame::Region(RegionMessage::HeartbeatRequest)),
@@ -336,7 +340,7 @@ fn decode_partitions(numbers: Vec<u32>) -> Result<Vec<Partition>, FrameError> {
     numbers.into_iter().map(|number| decode_partition(number.into())).collect()
 }
 
-fn decode_partition(number: u64) -> Result<Partition, FrameError> {
+pub(super) fn decode_partition(number: u64) -> Result<Partition, FrameError> {
     u16::try_from(number).map(Partition).map_err(|_| FrameError)
 }
 

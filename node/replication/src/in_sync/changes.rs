@@ -5,7 +5,7 @@ use std::time::Duration;
 use sojourn_model::session::ReplicaId;
 
 use super::selection::{Complaint, Complaints};
-use super::{InSyncMachine, InSyncSet, LEASE_DURATION, NodeFault, Nodes, Report};
+use super::{InSyncMachine, InSyncSet, LEASE_DURATION, NodeFault, Nodes, Renewal, Report};
 
 /// How long an eviction that rests on one report waits for further reports, which may show another cause.
 const CORROBORATION_WAIT: Duration = Duration::from_millis(300);
@@ -35,9 +35,13 @@ impl InSyncMachine {
     }
 
     pub(super) fn propose(&mut self, members: Nodes) {
+        self.propose_above(0, members);
+    }
+
+    pub(super) fn propose_above(&mut self, number: u64, members: Nodes) {
         let is_forced = self.set.is_forced && !self.roster.is_majority(&members);
         // Numbers start over when the whole region restarts, and only a higher one can settle a saved backlog.
-        let highest = self.backlogs.missed.values().copied().fold(self.set.number, u64::max);
+        let highest = self.backlogs.missed.values().copied().fold(self.set.number.max(number), u64::max);
         self.adopt(InSyncSet { number: highest.saturating_add(1), members, is_forced });
     }
 
@@ -61,6 +65,7 @@ impl InSyncMachine {
             self.failovers += 1;
         }
         self.intended = None;
+        self.renewal = Renewal::default();
         self.unblocked_at = self.now;
         self.update_reported_faults();
     }

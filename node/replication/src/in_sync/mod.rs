@@ -24,6 +24,7 @@ mod disk_stalls;
 mod leases;
 mod messages;
 mod permissions;
+mod renewal;
 mod selection;
 mod set;
 mod status;
@@ -47,6 +48,8 @@ use self::messages::Faults;
 pub use self::messages::{LeaseGrant, LeaseRequest};
 pub(crate) use self::messages::{Message, Report};
 pub use self::permissions::{FailoverStatus, RedisLeaseState};
+use self::renewal::Renewal;
+pub(crate) use self::renewal::Standing;
 pub(crate) use self::set::{InSyncSet, Nodes, Roster};
 use crate::vectors::PartitionVectors;
 
@@ -108,6 +111,12 @@ pub(crate) enum Input {
     ServeAlone,
     /// This node has finished its last request before a shutdown.
     Leave,
+    /// This node is about to prepare a commit.
+    PinOwners,
+    /// Asks for a set with the same members, and a number above both this one and the current one.
+    RenewSet {
+        above: u64,
+    },
 }
 
 /// The messages to send, in order. The caller must first publish the new [`InSyncMachine::lease_state`], and
@@ -119,6 +128,7 @@ pub(crate) struct InSyncMachine {
     me: ReplicaId,
     roster: Roster,
     set: InSyncSet,
+    renewal: Renewal,
     backlogs: Backlogs,
     neighbors: BTreeMap<ReplicaId, Neighbor>,
     /// The monotonic time of the last input.
@@ -227,6 +237,10 @@ impl InSyncMachine {
             Input::MajorityElsewhere => self.majority_elsewhere_until = self.now + MAJORITY_NOTICE_TTL,
             Input::ServeAlone => self.serve_alone(),
             Input::Leave => self.leave(),
+            Input::PinOwners => self.pin_owners(),
+            Input::RenewSet { above } => {
+                self.renewal.requested_above = self.renewal.requested_above.max(Some(above))
+            }
         }
         // Grants come before any change of the claim, because they must not report one that is unpublished.
         self.answer_held_requests(surroundings, outbox);
@@ -239,6 +253,7 @@ impl InSyncMachine {
             self.in_sync_until = self.compute_in_sync_until();
             self.count_evictions();
         }
+        self.renew_set_if_needed();
         self.send_reports(surroundings, outbox);
         if self.is_started {
             self.request_leases(surroundings, outbox);
@@ -287,7 +302,11 @@ impl InSyncMachine {
     }
 
     pub(crate) fn has_majority(&self) -> bool {
-        self.roster.is_majority(&self.set.members)
+        self.is_majority(&self.set.members)
+    }
+
+    pub(crate) fn is_majority(&self, nodes: &Nodes) -> bool {
+        self.roster.is_majority(nodes)
     }
 
     /// Omits a member that is not in the roster yet. That node cannot serve, because it has no lease from this one.

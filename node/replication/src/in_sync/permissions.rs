@@ -62,19 +62,27 @@ impl InSyncMachine {
         let leased_until = self.leased_until();
         let is_claim_accepted = self.claim != 0
             && self.other_members().all(|(_, member)| member.leases.accepted_claim() == self.claim);
-        let has_claim = |id: &ReplicaId| match self.neighbors.get(id) {
-            Some(neighbor) => neighbor.leases.has_claim(),
-            None => *id == self.me && self.claim != 0,
-        };
         RedisLeaseState {
             may_serve_local_reads_until: leased_until,
             may_commit_writes_until: if is_claim_accepted { leased_until } else { Duration::ZERO },
             ownership_term: self.last_claim + self.failovers,
             failover: self.failover_status(),
             renew_leases_until: if self.neighbors.is_empty() { Duration::MAX } else { self.busy_until },
-            nodes_claiming_partition_ownership: self.set.members.iter().copied().filter(has_claim).collect(),
+            nodes_claiming_partition_ownership: self.claiming_members(),
             ..RedisLeaseState::default()
         }
+    }
+
+    pub(super) fn claiming_members(&self) -> Vec<ReplicaId> {
+        let has_claim = |id: &ReplicaId| match self.neighbors.get(id) {
+            Some(neighbor) => neighbor.leases.has_claim(),
+            None => *id == self.me && self.claim != 0,
+        };
+        self.set.members.iter().copied().filter(has_claim).collect()
+    }
+
+    pub(crate) fn has_leases(&self) -> bool {
+        self.now < self.leased_until()
     }
 
     pub(crate) fn failover_status(&self) -> FailoverStatus {

@@ -234,7 +234,9 @@ impl Grants {
                 changes_by_client.entry(&entry.name).or_default().push(permissions.clone());
             }
         }
-        changes_by_client.retain(|_, changes| changes.iter().any(Option::is_some));
+        changes_by_client.retain(|_, changes| {
+            changes.iter().any(Option::is_some) && !sojourn_model::injected_bug!(ClusterGrantsAreIgnored)
+        });
         for (client, changes) in changes_by_client {
             let concurrent =
                 changes.into_iter().map(|change| change.unwrap_or_else(|| combined.permissions(client)));

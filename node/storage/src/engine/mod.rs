@@ -12,6 +12,7 @@
 //! | `read` | Reads records, version vectors and the log. |
 //! | `feeds` | Streams commits, log entries and keys that need a peer lookup. |
 //! | `log` | The replication log, which is also the write-ahead log. |
+//! | `local_records` | Stores records in the log that never leave this node. |
 //! | `checkpoint` | Writes changed records to the store, and recovers at startup. |
 //! | `namespace_usage` | Estimates the number and size of sessions per namespace (pure). |
 //! | `cleanup` | Removes expired sessions, idle sessions and released partitions. |
@@ -32,6 +33,7 @@ mod error;
 mod failures;
 pub(crate) mod feeds;
 mod freshness;
+mod local_records;
 mod log;
 mod namespace_usage;
 mod partition;
@@ -49,7 +51,7 @@ pub mod testing;
 mod tests;
 mod trusted_time;
 mod workers;
-mod write;
+pub(crate) mod write;
 
 use std::sync::Arc;
 

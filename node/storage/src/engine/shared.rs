@@ -68,6 +68,7 @@ pub(super) struct EngineShared {
     /// The number of replicated states whose content was dropped because it belonged to another user.
     pub(super) foreign_write_count: AtomicU64,
     pub(super) displaced_records: Mutex<DisplacedRecords>,
+    pub(super) local_records: Mutex<super::local_records::LocalRecords>,
     pub(super) serving_majority: Mutex<ServingMajority>,
     pub(super) tombstone_collection_until_ms: AtomicU64,
     pub(super) logouts_applied_until_ms: AtomicU64,

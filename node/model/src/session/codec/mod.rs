@@ -34,6 +34,7 @@ mod origins;
 pub mod patch;
 mod read;
 mod shape;
+pub(crate) mod staged;
 #[cfg(test)]
 mod tests;
 mod write;
@@ -122,6 +123,8 @@ impl Session {
     /// would write.
     pub fn decode(record: &Bytes, limits: &DecodeLimits) -> Result<Self, DecodeError> {
         limits.check_record_size(record)?;
+        let staged = staged::split_reserved_dot(record);
+        let record = staged.as_ref().map_or(record, |(_, rest)| rest);
         let Some((prefix, fragment)) = EndingPrefix::split(record) else {
             return decode::decode_session(record, limits.items_max);
         };

@@ -89,6 +89,9 @@ impl Shards {
                 .fold(key.request_context.now_ms, u64::max);
             let score = key.content().and_then(|content| content.score_of(member));
             let mut entry = score.map(|score| Entry::new(kind, member, score, written_ms));
+            if sojourn_model::injected_bug!(RemovalMissesShards) && entry.is_none() {
+                holders.retain(|id| *id == root);
+            }
             if holders.is_empty() && entry.is_some() {
                 holders.push(self.find_room(&mut placement, key, kind, member, nonce)?);
             }

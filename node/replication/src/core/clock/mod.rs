@@ -132,6 +132,13 @@ impl ClockMonitor {
         self.peer_clock_estimates.insert(peer, estimate);
     }
 
+    /// Returns how far a peer's clock is certainly ahead of the local one, if it is.
+    pub(super) fn lead_ms(&self, peer: ReplicaId, now: ClockReading) -> Option<u64> {
+        let skew_ms =
+            self.peer_clock_estimates.get(&peer)?.smallest_possible_skew_ms(now.wall_minus_monotonic_ms());
+        u64::try_from(skew_ms).ok().filter(|lead_ms| *lead_ms > 0)
+    }
+
     /// Discards the clock estimates of all nodes for which `is_peer` returns `false`.
     pub(super) fn retain_peer_estimates(&mut self, is_peer: impl Fn(ReplicaId) -> bool) {
         self.peer_clock_estimates.retain(|peer, _| is_peer(*peer));

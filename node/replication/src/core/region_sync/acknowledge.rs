@@ -5,7 +5,7 @@ use std::time::Duration;
 use sojourn_model::session::{Partition, ReplicaId};
 
 use crate::core::{EventContext, ReplicationCore};
-use crate::in_sync::{LEASE_DURATION, delay_tolerance};
+use crate::in_sync::{LEASE_DURATION, Nodes, delay_tolerance};
 
 /// How long a write waits before this node checks whether its knowledge of the replicas is outdated.
 const ACK_WAIT_BEFORE_VECTOR_EXCHANGE: Duration = Duration::from_millis(50);
@@ -58,6 +58,15 @@ impl ReplicationCore {
                 .is_some_and(|peer| peer.link.is_some() && peer.is_entry_delivered(partition, me, seq));
             (id, self.in_sync().must_wait_for(id, has_received))
         })
+    }
+
+    /// Returns whether a write survives a crash of the whole region once the nodes in `synced` have it on disk. Any later
+    /// set either includes one of them, or knows that its replicas are behind.
+    pub(crate) fn is_durable_in_region(&self, partition: Partition, synced: &Nodes) -> bool {
+        let mut members =
+            self.topology.serving_neighbors(partition).filter(|id| self.in_sync().is_member(*id));
+        self.in_sync().is_majority(synced)
+            || self.in_sync().has_leases() && members.all(|id| synced.contains(&id))
     }
 
     /// Returns whether no entry is waiting to be sent to `peer`.

@@ -10,6 +10,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use sojourn_base::env::ClockReading;
 use sojourn_model::session::{Partition, ReplicaId};
 use sojourn_proto::replication::v1::DigestSample;
 
@@ -134,6 +135,13 @@ impl ReplicationCore {
 
     pub(crate) fn in_sync(&self) -> &InSyncMachine {
         &self.region_sync.machine
+    }
+
+    /// Returns the wall-clock time of the fastest neighbor outside the set, if that is ahead of this node's.
+    pub(crate) fn latest_clock_of_excluded_nodes(&self, now: ClockReading) -> Option<u64> {
+        let excluded = self.in_sync().neighbors().filter(|id| !self.in_sync().is_member(*id));
+        let lead_ms = excluded.filter_map(|id| self.clock_monitor.lead_ms(id, now)).max()?;
+        Some(now.wall_ms.saturating_add(lead_ms))
     }
 
     /// Returns until when this node may read and write Redis keys locally, and which nodes in the region are

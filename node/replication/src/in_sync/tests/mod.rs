@@ -4,4 +4,5 @@ mod faults;
 mod healing;
 mod progress_model;
 mod region;
+mod renewal;
 mod safety_model;

@@ -5,6 +5,7 @@ use sojourn_model::directory::{EndedSessions, sessions_ended_by_write};
 use sojourn_model::feed::{WriteEvent, WriteEventKind, derive_event, new_user_generation};
 use sojourn_model::internal::EndingPrefix;
 use sojourn_model::internal::erasure::{Erasure, hash_principal};
+use sojourn_model::internal::staged::split_reserved_dot;
 use sojourn_model::session::{Dot, Key, Partition, Session, SessionView};
 use sojourn_proto::feed::v1 as pb;
 use sojourn_proto::feed::v1::watch_event::Event;
@@ -32,7 +33,15 @@ pub(super) struct Write<'e> {
     pub(super) predecessor: Option<EndingPrefix<'e>>,
 }
 
+/// Returns a staged write as the entry that its owner has reserved. Several nodes can publish the write, and this gives
+/// their events the same IDs.
+pub(super) fn resolve_staged_write(entry: &LogEntry) -> Option<LogEntry> {
+    let (Dot { origin, seq }, fragment) = split_reserved_dot(&entry.fragment)?;
+    Some(LogEntry { origin, seq, fragment, ..entry.clone() })
+}
+
 impl<'e> Write<'e> {
+    /// `entry` must have passed through [`resolve_staged_write`].
     pub(super) fn new(partition: Partition, entry: &'e LogEntry) -> Self {
         let (mut prefix, fragment) = EndingPrefix::split(&entry.fragment).unzip();
         let ended_principal = prefix.take_if(|it| it.replaced.is_empty()).map(|it| it.principal);

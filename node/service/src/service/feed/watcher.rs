@@ -13,7 +13,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Interval;
 
 use super::cursor::{BEFORE_ALL_EXPIRIES, FeedCursor};
-use super::events::{Write, report_global_write, report_session_write};
+use super::events::{Write, report_global_write, report_session_write, resolve_staged_write};
 use super::expiries::ExpiryReporter;
 use super::log_reader::{LogItem, LogReader};
 use super::outbox::Outbox;
@@ -188,7 +188,8 @@ impl FeedWatcher {
         if !has_stepped {
             match self.reader.take() {
                 Some((partition, LogItem::Write(entry))) => {
-                    self.report_write(&Write::new(partition, &entry)).await?
+                    let staged = resolve_staged_write(&entry);
+                    self.report_write(&Write::new(partition, staged.as_ref().unwrap_or(&entry))).await?
                 }
                 Some((partition, LogItem::Gap)) => self.report_gap(partition),
                 None => return Ok(false),

@@ -225,9 +225,15 @@ impl RedisFastPathContext<'_> {
                     .is_some_and(|login| has_principal || !login.principal.is_empty());
                 changes_user || ends_login || needs_listing_renewal
             });
+            let must_be_staged = write.as_ref().is_some_and(|write| {
+                !service.may_arrive_late(write, key_view.encoded_record, &self.partition_ownership)
+                    && service.coordinator.engine.is_upgrade_finalized()
+            });
             // Updating a session list is a separate write that may wait, so leave it to the slow path.
             if changes_session_list {
                 Err(AttemptError::MustWait(RedisSlowPathReason::NeedsSessionListUpdate))
+            } else if must_be_staged {
+                Err(AttemptError::MustWait(RedisSlowPathReason::NeedsReplicaQuery))
             } else {
                 Ok(write)
             }
@@ -261,7 +267,7 @@ impl RedisFastPathContext<'_> {
                 unacknowledged,
             );
             let failure = match applied {
-                Ok(KeyWriteOutcome::Written) => None,
+                Ok(KeyWriteOutcome::Written(())) => None,
                 Ok(KeyWriteOutcome::WouldBlock) => {
                     return Err(AttemptError::MustWait(RedisSlowPathReason::NeedsDiskIo));
                 }
@@ -314,6 +320,9 @@ impl RedisFastPathContext<'_> {
         let coordinator = &self.service.coordinator;
         if access.needs_cross_region_lookup && self.policy.read_consistency() != Consistency::LocalOne {
             return Err(AttemptError::MustWait(RedisSlowPathReason::NeedsReplicaQuery));
+        }
+        if self.service.replication.staged_keys().contains(&key) {
+            return Err(AttemptError::MustWait(RedisSlowPathReason::KeyLocked));
         }
         let open = |record: Option<&Bytes>| {
             let mut key_view = match record {

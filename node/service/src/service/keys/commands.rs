@@ -12,10 +12,11 @@ use sojourn_model::command::RedisKeyWrite;
 use sojourn_model::session::{Key, ReplicaId};
 use sojourn_proto::replication::v1 as pb;
 use sojourn_replication::PartitionOwner;
-use sojourn_replication::internal::{CommandAccess, CommandOutcome, ExecutedCommands};
+use sojourn_replication::internal::{CommandAccess, CommandOutcome, ExecutedCommands, RedisCommandHandler};
 use tracing::Span;
 
 use super::attempt::Requester;
+use super::command_messages::{ForwardedCommand, ForwardedReply, decode_reply, encode_reply};
 use super::{
     KeyRequestContext, RedisFastPathContext, RedisKeyAccessMode, RedisKeyService, RedisKeyView,
     UnacknowledgedWrites,
@@ -23,13 +24,15 @@ use super::{
 use crate::access::{ClientConcurrencyPermit, Role};
 use crate::service::RequestPermit;
 
-const EFFECTS: [(RequestMethod, pb::RedisEffect); 5] = [
-    (RequestMethod::Get, pb::RedisEffect::Read),
-    (RequestMethod::Create, pb::RedisEffect::Created),
-    (RequestMethod::Update, pb::RedisEffect::Updated),
-    (RequestMethod::Touch, pb::RedisEffect::Touched),
-    (RequestMethod::Revoke, pb::RedisEffect::Deleted),
-];
+/// The front end, which runs the commands that other nodes forward.
+pub trait CommandExecutor: Send + Sync + 'static {
+    /// Returns a reply for each command that was not declined, or `None` if this node's settings rule out all of them.
+    fn run_commands(
+        &self,
+        commands: &[ForwardedCommand],
+        unacknowledged: &mut UnacknowledgedWrites,
+    ) -> Option<Vec<Option<ForwardedReply>>>;
+}
 
 /// Proof that a client's command may be forwarded.
 pub struct CommandRoute {
@@ -79,37 +82,35 @@ impl RedisFastPathContext<'_> {
         may_only_update: bool,
         unacknowledged: &mut UnacknowledgedWrites,
         handler: impl FnOnce(&mut RedisKeyView<'_>, &KeyRequestContext<'_>) -> Option<RedisKeyWrite>,
-    ) -> Option<pb::RedisEffect> {
+    ) -> Option<RequestMethod> {
         let method = match access.may_write {
             true => {
                 self.attempt_write(Requester::Peer { may_only_update }, key, access, unacknowledged, handler)
             }
             false => self.attempt_read(key, access, handler),
         };
-        let method = method.ok()?;
-        Some(
-            EFFECTS
-                .iter()
-                .find(|(known, _)| *known == method)
-                .map_or(pb::RedisEffect::Updated, |(_, effect)| *effect),
-        )
+        method.ok()
     }
 }
 
 impl RedisKeyService {
+    /// Unstable. Starts running forwarded commands. The service keeps only a weak reference to `executor`.
+    #[doc(hidden)]
+    pub fn set_command_executor(self: &Arc<Self>, executor: &Arc<impl CommandExecutor>) {
+        let executor: Arc<dyn CommandExecutor> = executor.clone();
+        self.command_executor.get_or_init(|| Arc::downgrade(&executor));
+        self.replication.set_redis_command_handler(self);
+    }
+
     /// Unstable. Forwards a command. `finish` gets `None` if the command did not run, and must not block.
     #[doc(hidden)]
     pub fn forward_command(
         self: &Arc<Self>,
         CommandRoute { owner, may_write, may_only_update, in_flight }: CommandRoute,
-        mut command: pb::RedisCommand,
+        mut command: ForwardedCommand,
         span: Span,
-        finish: impl FnOnce(Option<Result<pb::RedisReply, Failure>>) + Send + 'static,
+        finish: impl FnOnce(Option<Result<ForwardedReply, Failure>>) + Send + 'static,
     ) {
-        // A key's name is usually a session ID. The owner declines a name that it cannot decrypt.
-        if let Some(name) = command.parts.get_mut(1) {
-            *name = self.id_cipher.encrypt(name).unwrap_or_default().into();
-        }
         command.may_only_update = may_only_update;
         if !span.is_none() {
             command.traceparent =
@@ -123,12 +124,11 @@ impl RedisKeyService {
             drop(in_flight);
             let (method, result) = match outcome {
                 CommandOutcome::Declined => return finish(None),
-                // The transaction that follows counts the request.
-                CommandOutcome::Acknowledged(reply) if reply.is_too_large => return finish(Some(Ok(reply))),
-                CommandOutcome::Acknowledged(reply) => {
-                    let known = EFFECTS.iter().find(|(_, effect)| *effect == reply.effect());
-                    (known.map_or(RequestMethod::Update, |(method, _)| *method), Ok(reply))
-                }
+                CommandOutcome::Acknowledged(reply) => match decode_reply(reply) {
+                    // The transaction that follows counts the request.
+                    reply @ ForwardedReply { output: None, .. } => return finish(Some(Ok(reply))),
+                    reply => (reply.method, Ok(reply)),
+                },
                 CommandOutcome::Unknown => {
                     let message =
                         format!("replica {owner} did not confirm the write; the write may have been applied");
@@ -140,32 +140,26 @@ impl RedisKeyService {
         };
         self.replication.forward_command(
             owner,
-            command,
+            self.encode_command(command),
             if may_write { CommandAccess::Write } else { CommandAccess::Read },
             started_at + self.default_timeout(),
             Box::new(callback),
         );
     }
+}
 
-    /// Unstable. Returns the name of a forwarded command's key.
-    #[doc(hidden)]
-    pub fn decrypt_key_name(&self, command: &pb::RedisCommand) -> Option<Vec<u8>> {
-        self.id_cipher.decrypt(command.parts.get(1)?)
-    }
-
-    /// Unstable. Hands the writes of forwarded commands to replication, which acknowledges them.
-    #[doc(hidden)]
-    pub fn finish_forwarded_commands(
-        self: Arc<Self>,
-        replies: Vec<pb::RedisReply>,
-        mut unacknowledged: UnacknowledgedWrites,
-    ) -> ExecutedCommands {
+impl RedisCommandHandler for RedisKeyService {
+    fn run_commands(self: Arc<Self>, commands: Vec<pb::RedisCommand>) -> Option<ExecutedCommands> {
+        let executor = self.command_executor.get()?.upgrade()?;
+        let commands: Vec<_> = commands.into_iter().map(|command| self.decode_command(command)).collect();
+        let mut unacknowledged = UnacknowledgedWrites::default();
+        let replies = executor.run_commands(&commands, &mut unacknowledged)?;
         let deadline = self.default_deadline();
         // Replies that reveal no write need only the current status.
         unacknowledged.begin_write(&self.replication.partition_owners_and_leases(self.monotonic_now()));
         let (writes, failover_status) = unacknowledged.take_writes();
-        ExecutedCommands {
-            replies,
+        Some(ExecutedCommands {
+            replies: replies.into_iter().map(|reply| reply.map(encode_reply).unwrap_or_default()).collect(),
             writes,
             failover_status,
             timeout: self.default_timeout(),
@@ -173,6 +167,6 @@ impl RedisKeyService {
             acknowledge: Box::new(move |ack| {
                 Box::pin(async move { self.wait_for_disks(&unacknowledged, ack, deadline).await.is_ok() })
             }),
-        }
+        })
     }
 }

@@ -1,8 +1,8 @@
 //! The locks that transactions hold on keys at the keys' owner.
 //!
 //! Transactions lock their keys in one global order, which prevents deadlocks. A lock ends early if its owner or the
-//! node that runs its transaction is evicted, and expires in any case. Only Redis writes respect these locks;
-//! replicated entries merge as concurrent writes.
+//! node that runs its transaction is evicted, and expires unless its commit is prepared. Only Redis writes respect
+//! these locks; replicated entries merge as concurrent writes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -50,12 +50,20 @@ pub(super) enum LockPhase {
     Reading { coordinator: Option<ReplicaId> },
     /// The owner is applying the writes, whatever happens to that node.
     Committing,
+    /// The region may stage the writes at any time, so only the transaction or a new in-sync set can end the lock.
+    Prepared,
 }
 
 #[derive(Clone, Copy)]
 struct Lock {
     holder: LockHolder,
     expires_at: Duration,
+}
+
+impl Lock {
+    fn has_expired(&self, now: Duration) -> bool {
+        now >= self.expires_at && self.holder.phase != LockPhase::Prepared
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,7 +94,7 @@ impl KeyLockTable {
     pub(super) fn try_acquire(&self, key: Key, holder: LockHolder) -> LockOutcome {
         let now = self.clock.monotonic();
         let is_abandoned = |other: LockHolder| {
-            other.phase != LockPhase::Committing && other.ownership_term < holder.ownership_term
+            matches!(other.phase, LockPhase::Reading { .. }) && other.ownership_term < holder.ownership_term
         };
         let mut locks = self.shard_for_key(key).locks_by_key.lock();
         let outcome = match locks.get(&key).filter(|_| !sojourn_model::injected_bug!(KeyLockIsIgnored)) {
@@ -96,7 +104,7 @@ impl KeyLockTable {
                     false => LockOutcome::Acquired,
                 }
             }
-            Some(lock) if now < lock.expires_at && !is_abandoned(lock.holder) => return LockOutcome::Taken,
+            Some(lock) if !lock.has_expired(now) && !is_abandoned(lock.holder) => return LockOutcome::Taken,
             _ => LockOutcome::Acquired,
         };
         locks.insert(key, Lock { holder, expires_at: now + LOCK_TTL });
@@ -104,8 +112,8 @@ impl KeyLockTable {
     }
 
     /// Waits for a lock, behind the transactions that asked earlier. Returns `false` if the transaction is aborted first,
-    /// because nobody would release the lock.
-    pub(super) async fn acquire(&self, key: Key, holder: LockHolder) -> bool {
+    /// because nobody would release the lock. Calls `renew_set` while a prepared commit keeps the lock for too long.
+    pub(super) async fn acquire(&self, key: Key, holder: LockHolder, renew_set: impl Fn()) -> bool {
         let shard = self.shard_for_key(key);
         let transaction_id = holder.transaction_id;
         let is_renewal = shard
@@ -126,6 +134,15 @@ impl KeyLockTable {
             if self.try_acquire(key, holder) != LockOutcome::Taken {
                 return true;
             }
+            let now = self.clock.monotonic();
+            let is_overdue = shard
+                .locks_by_key
+                .lock()
+                .get(&key)
+                .is_some_and(|lock| now >= lock.expires_at && !lock.has_expired(now));
+            if is_overdue {
+                renew_set();
+            }
             let _ = tokio::time::timeout(LOCK_RECHECK_INTERVAL, turns.changed()).await;
         }
         false
@@ -136,7 +153,7 @@ impl KeyLockTable {
     pub(super) fn release_evicted(&self, is_evicted: impl Fn(ReplicaId) -> bool) {
         let is_orphan = |lock: &Lock| match lock.holder.phase {
             LockPhase::Reading { coordinator } => coordinator.is_some_and(&is_evicted),
-            LockPhase::Committing => false,
+            LockPhase::Committing | LockPhase::Prepared => false,
         };
         for shard in &self.shards {
             shard.locks_by_key.lock().retain(|_, lock| !is_orphan(lock));
@@ -153,7 +170,24 @@ impl KeyLockTable {
         });
     }
 
-    fn release(&self, keys: &[Key], is_released: impl Fn(LockHolder) -> bool) {
+    pub(super) fn release_prepared(&self) {
+        for shard in &self.shards {
+            let mut locks = shard.locks_by_key.lock();
+            locks.retain(|key, lock| {
+                let is_prepared = lock.holder.phase == LockPhase::Prepared;
+                if is_prepared {
+                    shard.wake_first(*key);
+                }
+                !is_prepared
+            });
+        }
+    }
+
+    pub(super) fn release_committed<'k>(&self, keys: impl IntoIterator<Item = &'k Key>, transaction_id: u64) {
+        self.release(keys, |holder| holder.transaction_id == transaction_id);
+    }
+
+    fn release<'k>(&self, keys: impl IntoIterator<Item = &'k Key>, is_released: impl Fn(LockHolder) -> bool) {
         for key in keys {
             let shard = self.shard_for_key(*key);
             let mut locks = shard.locks_by_key.lock();
@@ -168,7 +202,7 @@ impl KeyLockTable {
     pub(super) fn remove_expired(&self) {
         let now = self.clock.monotonic();
         for shard in &self.shards {
-            shard.locks_by_key.lock().retain(|_, lock| now < lock.expires_at);
+            shard.locks_by_key.lock().retain(|_, lock| !lock.has_expired(now));
         }
     }
 }
@@ -252,9 +286,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn overdue_prepared_lock_ends_only_with_a_new_set() {
+        let table = locked_table(LockPhase::Prepared);
+        table.shard_for_key(KEY).locks_by_key.lock().get_mut(&KEY).unwrap().expires_at = Duration::ZERO;
+        table.release_evicted(|_| true);
+        table.remove_expired();
+        assert_eq!(table.try_acquire(KEY, LockHolder { ownership_term: 2, ..SECOND }), LockOutcome::Taken);
+        assert!(table.acquire(KEY, SECOND, || table.release_prepared()).await);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn transaction_that_is_aborted_while_it_waits_takes_no_lock() {
         let table = locked_table(READING);
-        let mut wait = Box::pin(table.acquire(KEY, SECOND));
+        let mut wait = Box::pin(table.acquire(KEY, SECOND, || ()));
         assert_eq!((&mut wait).now_or_never(), None);
         table.abort(&[KEY], 2);
         table.abort(&[KEY], 1);

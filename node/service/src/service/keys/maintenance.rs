@@ -144,6 +144,7 @@ async fn run_maintenance_loop(service: Weak<RedisKeyService>) {
         let Some(keys) = service.upgrade() else { return };
         keys.key_locks.remove_expired();
         keys.remove_expired_commit_copies();
+        keys.finish_abandoned_commits().await;
         if minute >= scan_minute {
             scan_minute = minute + REVOKED_KEY_SCAN_INTERVAL_MINUTES;
             if let Err(failure) = keys.recheck_validity_of_long_lived_keys().await {

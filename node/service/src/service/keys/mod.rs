@@ -5,9 +5,10 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `attempt` | Runs the handler synchronously on one key, or reports what it must wait for. |
-//! | `commands` | Forwards a single-key write, for its owner to attempt. |
+//! | `commands`, `command_messages` | Forward a single-key write, for its owner to attempt. |
 //! | `transaction` | The slow path: reads or locks the keys at their owners, runs the handler, and commits. |
 //! | `ttl_refresh` | Applies a small TTL refresh at any replica. |
+//! | `evictions` | Ends the locks of evicted nodes. |
 //! | `route`, `wire` | Send an operation to a partition's owner. |
 //! | `owner`, `locks` | Run those operations on the owner. |
 //! | `write` | Authorizes, applies and acknowledges writes, for both `attempt` and `owner`. |
@@ -23,8 +24,10 @@
 mod accounting;
 mod admission;
 mod attempt;
+pub(crate) mod command_messages;
 pub(crate) mod commands;
 mod ended_logins;
+mod evictions;
 mod forwarding;
 mod imported_logins;
 mod key_state;
@@ -49,12 +52,10 @@ mod ttl_refresh;
 mod wire;
 mod write;
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::RequestCounters;
 use sojourn_base::transport::LogoutTasks;
@@ -122,12 +123,11 @@ pub struct RedisKeyService {
     id_cipher: SessionIdCipher,
     settings: OnceLock<RedisKeySettings>,
     scripts: OnceLock<Arc<dyn ScriptStore>>,
+    command_executor: OnceLock<std::sync::Weak<dyn commands::CommandExecutor>>,
     key_locks: KeyLockTable,
     refresh_pauses: ttl_refresh::RefreshPauses,
-    /// The commits that this node stands by for, by transaction ID.
-    commit_copies: Mutex<BTreeMap<u64, transaction::CommitCopy>>,
-    /// The monotonic time until which multi-key commands leave their keys to interrupted commits.
-    recovery_ends_at: Mutex<Duration>,
+    prepared_commits: owner::PreparedCommits,
+    unfinalized: transaction::UnfinalizedCommits,
     pub(crate) storage_limits_per_redis_key: Arc<SessionLimits>,
     /// The memory budget that large transactions share for their records. One permit is one byte.
     record_memory_budget: Semaphore,
@@ -148,9 +148,10 @@ impl RedisKeyService {
             id_cipher: parts.id_cipher,
             settings: OnceLock::new(),
             scripts: OnceLock::new(),
-            commit_copies: Mutex::default(),
+            command_executor: OnceLock::new(),
+            prepared_commits: Default::default(),
             refresh_pauses: Default::default(),
-            recovery_ends_at: Mutex::default(),
+            unfinalized: Default::default(),
             access_control: parts.access_control,
             session_id_hash_secrets: parts.session_id_hash_secrets,
             storage_limits_per_redis_key: Arc::new(limits::storage_limits_per_redis_key()),
@@ -159,6 +160,7 @@ impl RedisKeyService {
             forwarded_command_count: AtomicUsize::new(0),
         });
         keys.replication.set_redis_key_request_handler(&keys);
+        keys.replication.set_commit_observer(&keys);
         keys.spawn_maintenance();
         keys.spawn_eviction_watch();
         keys

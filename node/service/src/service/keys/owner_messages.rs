@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sojourn_base::telemetry::RequestMethod;
-use sojourn_model::command::{RedisKeyAction, RedisKeyWrite};
+use sojourn_model::command::{RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite};
 use sojourn_model::session::{Key, Partition, ReplicaId};
 
 use super::ScanResult;
@@ -23,21 +23,21 @@ pub(super) struct PartitionOwnerRequest {
 
 #[derive(Clone, Debug)]
 pub(super) enum PartitionOwnerOperation {
-    /// Reads the keys' records, and locks the keys unless `transaction_id` is 0.
-    Read {
-        transaction_id: u64,
-        /// The node whose eviction ends the locks.
-        coordinator: Option<ReplicaId>,
-        needs_cross_region_lookup: bool,
-        priority: RequestPriority,
-    },
+    Read(ReadRequest),
+    /// Applies the writes, and releases the locks.
     Commit(CommitRequest),
-    /// Keeps a copy of a whole commit, to finish it if `coordinator` is evicted.
+    /// Returns the log entries of the writes, and keeps the keys locked for their staged commit.
+    Prepare(CommitRequest),
+    /// Updates the session lists and waits for the quorum, after a staged commit.
+    Finish {
+        transaction_id: u64,
+    },
+    /// Keeps a copy of a whole commit, to finish it if `coordinator` is evicted. Only an unfinalized cluster needs it.
     StandBy {
         coordinator: ReplicaId,
         commit: CommitRequest,
     },
-    /// Releases the locks of a transaction, and the copy of its commit.
+    /// Releases the locks of a transaction, and forgets its commit.
     Abort {
         transaction_id: u64,
     },
@@ -55,13 +55,39 @@ pub(super) enum PartitionOwnerOperation {
     PauseRefreshes,
 }
 
+/// Reads the keys' records, and locks the keys unless `transaction_id` is 0.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReadRequest {
+    pub(super) transaction_id: u64,
+    /// The node whose eviction ends the locks.
+    pub(super) coordinator: Option<ReplicaId>,
+    pub(super) needs_cross_region_lookup: bool,
+    /// Whether the response must show only acknowledged writes, because no commit follows that would wait for them.
+    pub(super) waits_for_acknowledgment: bool,
+    pub(super) priority: RequestPriority,
+}
+
+impl ReadRequest {
+    pub(super) fn without_locks(priority: RequestPriority) -> Self {
+        Self {
+            transaction_id: 0,
+            coordinator: None,
+            needs_cross_region_lookup: false,
+            waits_for_acknowledgment: false,
+            priority,
+        }
+    }
+}
+
 impl PartitionOwnerOperation {
     pub(super) fn priority(&self) -> RequestPriority {
         match self {
-            Self::Commit(commit) if commit.writes.iter().any(|(_, write)| ends_key(write)) => {
+            Self::Commit(commit) | Self::Prepare(commit)
+                if commit.writes.iter().any(|(_, write)| ends_key(write)) =>
+            {
                 RequestPriority::Logout
             }
-            Self::Read { priority, .. } => *priority,
+            Self::Read(read) => read.priority,
             _ => RequestPriority::Normal,
         }
     }
@@ -76,6 +102,17 @@ pub(super) fn is_delete(write: &RedisKeyWrite) -> bool {
     matches!(write.action, RedisKeyAction::Delete { .. })
 }
 
+/// Returns whether `write` deletes its key, even if it also creates the key again.
+pub(super) fn deletes_key(write: &RedisKeyWrite) -> bool {
+    match &write.action {
+        RedisKeyAction::Delete { .. } => true,
+        RedisKeyAction::CreateOrReplace(birth) => {
+            birth.creation_cause == RedisKeyCreationCause::DeleteAndRecreate
+        }
+        RedisKeyAction::Update => false,
+    }
+}
+
 /// The writes that a transaction sends to one partition owner, with the record versions that the writes are
 /// based on.
 #[derive(Clone, Debug)]
@@ -86,8 +123,8 @@ pub(super) struct CommitRequest {
     /// The writes, each with the index of its key in the request.
     pub(super) writes: Vec<(usize, RedisKeyWrite)>,
     pub(super) moved_logins: MovedLogins,
-    /// Whether this is one of several commit requests for the same transaction. The other requests may
-    /// already have been applied, so the transaction cannot be restarted after a conflict.
+    /// Whether other requests of the transaction may already have been applied, so that it cannot restart after a
+    /// conflict. That happens only without staging.
     pub(super) is_part_of_multi_request_commit: bool,
 }
 
@@ -98,11 +135,21 @@ impl CommitRequest {
 }
 
 #[derive(Debug)]
+pub(super) struct PreparedWrites {
+    /// The log entry of each write, in order.
+    pub(super) entries: Vec<Bytes>,
+    /// The keys stay locked only under this set.
+    pub(super) serving_hash: u64,
+    pub(super) needs_finish: bool,
+}
+
+#[derive(Debug)]
 pub(super) enum PartitionOwnerResponse {
     /// The records of the requested keys, in order, with empty bytes for a missing record. If the records do
     /// not fit in one message, the response has only the first ones, and always at least one.
     Records(Vec<Bytes>),
     Done,
+    Prepared(PreparedWrites),
     ScanPage(ScanResult),
     /// The responding node does not currently own the keys' partitions, or cannot accept the request right
     /// now. Nothing was changed, so the sender can retry.

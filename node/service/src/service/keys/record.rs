@@ -21,6 +21,8 @@ pub const KEY_NAME_ATTRIBUTE: &str = "redis.key";
 /// named sets, and a Redis key uses only this one.
 pub const REDIS_SET_STORAGE_NAME: &str = "redis.set";
 
+static NO_RECORD: Bytes = Bytes::new();
+
 /// The namespace, time and limits that apply to all keys of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyRequestContext<'a> {
@@ -54,7 +56,7 @@ pub struct RedisKeyView<'r> {
     #[doc(hidden)]
     pub record_key: Key,
     /// The encoded record. Empty if the key has no record.
-    pub(crate) encoded_record: &'r [u8],
+    pub(crate) encoded_record: &'r Bytes,
     /// The key's content and principal. Set only if `status` is `Live`.
     pub live_key: Option<LiveRedisKey<'r>>,
 }
@@ -75,7 +77,7 @@ impl<'r> RedisKeyView<'r> {
             can_recreate_key_in_same_record: true,
             expiry_limit_if_recreated_ms: None,
             record_key: Key([0; 16]),
-            encoded_record: &[],
+            encoded_record: &NO_RECORD,
             live_key: None,
         }
     }

@@ -11,7 +11,9 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_model::session::{Key, Partition, ReplicaId};
 use sojourn_replication::{PartitionOwner, RemoteSessionLookupClient};
 
-use super::owner_messages::{PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse};
+use super::owner_messages::{
+    PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse, ReadRequest,
+};
 use super::{RedisKeyService, wire};
 use crate::coordinator::{Deadline, PartitionLocation, RequestPriority};
 
@@ -71,7 +73,9 @@ impl RedisKeyService {
     fn try_read_record_locally(&self, key: Key) -> Option<Bytes> {
         let partition = self.coordinator.engine.partition_for_key(&key);
         let now = self.monotonic_now();
-        if !self.replication.partition_owners_and_leases(now).may_read_locally(partition, now) {
+        if !self.replication.partition_owners_and_leases(now).may_read_locally(partition, now)
+            || self.replication.staged_keys().contains(&key)
+        {
             return None;
         }
         let record = self.coordinator.engine.try_read_record_from_cache(key)?.unwrap_or_default();
@@ -87,12 +91,10 @@ impl RedisKeyService {
         deadline: Deadline,
     ) -> Result<Bytes, Failure> {
         let partition = self.coordinator.engine.partition_for_key(&key);
-        let operation = PartitionOwnerOperation::Read {
-            transaction_id: 0,
-            coordinator: None,
+        let operation = PartitionOwnerOperation::Read(ReadRequest {
             needs_cross_region_lookup,
-            priority,
-        };
+            ..ReadRequest::without_locks(priority)
+        });
         let request =
             PartitionOwnerRequest { namespace: namespace.clone(), record_keys: vec![key], operation };
         // Let the owner do the lookup, so that a write that follows this read finds the key there.
@@ -189,7 +191,7 @@ impl RedisKeyService {
         transaction_id: u64,
     ) {
         let replica = match owner {
-            PartitionOwner::ThisNode => return self.key_locks.abort(&record_keys, transaction_id),
+            PartitionOwner::ThisNode => return self.abort_locally(&record_keys, transaction_id),
             PartitionOwner::Peer(replica) => replica,
             _ => return,
         };

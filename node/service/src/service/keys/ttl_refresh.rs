@@ -13,7 +13,7 @@ use sojourn_model::directory::period;
 use sojourn_model::internal::ttl_refresh::may_be_refreshed_lazily;
 use sojourn_model::session::Key;
 use sojourn_replication::{Consistency, PartitionOwner};
-use sojourn_storage::engine::{Durability, ExecuteOptions};
+use sojourn_storage::engine::Durability;
 
 use super::locks::LOCK_TTL;
 use super::owner_messages::{PartitionOwnerOperation, PartitionOwnerRequest};
@@ -74,11 +74,7 @@ impl RedisFastPathContext<'_> {
             (!needs_listing_renewal).then(|| handler(key_view, &self.context))?
         };
         let Ok(Some(write)) = self.try_with_redis_key_state(key, access, plan_write) else { return false };
-        let options = ExecuteOptions {
-            limits: Some(service.storage_limits_per_redis_key.clone()),
-            ..ExecuteOptions::default()
-        };
-        let is_applied = engine.try_refresh_ttl(key, write, &options);
+        let is_applied = engine.try_refresh_ttl(key, write, &service.write_options());
         self.lazy_refresh_count += u32::from(is_applied);
         is_applied
     }

@@ -18,7 +18,8 @@ use sojourn_replication::RedisKeyRequestHandler;
 
 use super::moved_logins::MovedLogin;
 use super::owner_messages::{
-    CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse,
+    CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse, PreparedWrites,
+    ReadRequest,
 };
 use super::{RedisKeyService, ScanResult};
 use crate::coordinator::{CausalToken, RequestPriority};
@@ -32,13 +33,15 @@ impl RedisKeyRequestHandler for RedisKeyService {
             let serve = async {
                 let request = decode_request(request).ok_or_else(malformed_message_error)?;
                 // A graceful shutdown waits for accepted requests, and leaves new ones to the next owner.
-                // Aborts and pauses are always accepted, because no other node can run them.
+                // The exceptions are the operations that no other node can run.
                 let _in_flight = match self.coordinator.acquire_in_flight_slot(request.operation.priority()) {
                     Ok(in_flight) => Some(in_flight),
                     Err(_)
                         if matches!(
                             request.operation,
-                            PartitionOwnerOperation::Abort { .. } | PartitionOwnerOperation::PauseRefreshes
+                            PartitionOwnerOperation::Abort { .. }
+                                | PartitionOwnerOperation::Finish { .. }
+                                | PartitionOwnerOperation::PauseRefreshes
                         ) =>
                     {
                         None
@@ -63,18 +66,21 @@ pub(super) fn malformed_message_error() -> Failure {
 pub(super) enum ExpectedResponseKind {
     Records,
     SuccessWithoutData,
+    Prepared,
     ScanPage,
 }
 
 impl ExpectedResponseKind {
     pub(super) fn for_operation(operation: &PartitionOwnerOperation) -> Self {
         match operation {
-            PartitionOwnerOperation::Read { .. } | PartitionOwnerOperation::FetchScripts(_) => Self::Records,
+            PartitionOwnerOperation::Read(_) | PartitionOwnerOperation::FetchScripts(_) => Self::Records,
             PartitionOwnerOperation::Commit(_)
             | PartitionOwnerOperation::Abort { .. }
+            | PartitionOwnerOperation::Finish { .. }
             | PartitionOwnerOperation::StandBy { .. }
             | PartitionOwnerOperation::PauseRefreshes
             | PartitionOwnerOperation::FlushScripts => Self::SuccessWithoutData,
+            PartitionOwnerOperation::Prepare(_) => Self::Prepared,
             PartitionOwnerOperation::Scan { .. } => Self::ScanPage,
         }
     }
@@ -82,17 +88,15 @@ impl ExpectedResponseKind {
 
 pub(super) fn encode_request(request: PartitionOwnerRequest, timeout: Duration) -> pb::KeyRequest {
     let operation = match request.operation {
-        PartitionOwnerOperation::Read {
-            transaction_id,
-            coordinator,
-            needs_cross_region_lookup,
-            priority,
-        } => Kind::Read(pb::ReadKeys {
-            transaction: transaction_id,
-            is_lookup: needs_cross_region_lookup,
-            is_logout: priority == RequestPriority::Logout,
-            coordinator_replica_id: coordinator.map(|id| id.0.into()),
+        PartitionOwnerOperation::Read(read) => Kind::Read(pb::ReadKeys {
+            transaction: read.transaction_id,
+            is_lookup: read.needs_cross_region_lookup,
+            is_logout: read.priority == RequestPriority::Logout,
+            coordinator_replica_id: read.coordinator.map(|id| id.0.into()),
+            waits_for_acknowledgment: read.waits_for_acknowledgment,
         }),
+        PartitionOwnerOperation::Prepare(commit) => Kind::Prepare(encode_commit(commit)),
+        PartitionOwnerOperation::Finish { transaction_id } => Kind::Finish(transaction_id),
         PartitionOwnerOperation::FetchScripts(hashes) => {
             Kind::Scripts(pb::AccessScripts { hashes, is_flush: false })
         }
@@ -130,16 +134,17 @@ fn decode_request(request: pb::KeyRequest) -> Option<PartitionOwnerRequest> {
     let namespace: Arc<str> = request.namespace.into();
     let record_keys: Vec<Key> = request.keys.iter().map(decode_key).collect::<Option<_>>()?;
     let operation = match request.operation? {
-        Kind::Read(pb::ReadKeys {
-            transaction: transaction_id,
-            is_lookup: needs_cross_region_lookup,
-            is_logout,
-            coordinator_replica_id,
-        }) => {
-            let coordinator = coordinator_replica_id.map(u16::try_from).transpose().ok()?.map(ReplicaId);
-            let priority = if is_logout { RequestPriority::Logout } else { RequestPriority::Normal };
-            PartitionOwnerOperation::Read { transaction_id, coordinator, needs_cross_region_lookup, priority }
+        Kind::Read(read) => PartitionOwnerOperation::Read(ReadRequest {
+            transaction_id: read.transaction,
+            coordinator: read.coordinator_replica_id.map(u16::try_from).transpose().ok()?.map(ReplicaId),
+            needs_cross_region_lookup: read.is_lookup,
+            waits_for_acknowledgment: read.waits_for_acknowledgment,
+            priority: if read.is_logout { RequestPriority::Logout } else { RequestPriority::Normal },
+        }),
+        Kind::Prepare(commit) => {
+            PartitionOwnerOperation::Prepare(decode_commit(commit, &namespace, record_keys.len())?)
         }
+        Kind::Finish(transaction_id) => PartitionOwnerOperation::Finish { transaction_id },
         Kind::PauseRefreshes(_) => PartitionOwnerOperation::PauseRefreshes,
         Kind::Scripts(scripts) if scripts.is_flush => PartitionOwnerOperation::FlushScripts,
         Kind::Scripts(scripts) => PartitionOwnerOperation::FetchScripts(scripts.hashes),
@@ -359,6 +364,10 @@ fn encode_response(response: Result<PartitionOwnerResponse, Failure>) -> pb::Key
         Ok(PartitionOwnerResponse::Records(records)) => {
             pb::KeyResponse { records, ..with_outcome(pb::KeyOutcome::Done) }
         }
+        Ok(PartitionOwnerResponse::Prepared(PreparedWrites { entries, serving_hash, needs_finish })) => {
+            let prepared = pb::PreparedWrites { entries, in_sync_hash: serving_hash, needs_finish };
+            pb::KeyResponse { prepared: Some(prepared), ..with_outcome(pb::KeyOutcome::Done) }
+        }
         Ok(PartitionOwnerResponse::ScanPage(ScanResult {
             key_names,
             key_counts_by_after_delete_rule,
@@ -394,6 +403,15 @@ pub(super) fn decode_response(
         (pb::KeyOutcome::Done, ExpectedResponseKind::SuccessWithoutData) => Ok(PartitionOwnerResponse::Done),
         (pb::KeyOutcome::Done, ExpectedResponseKind::Records) => {
             Ok(PartitionOwnerResponse::Records(response.records))
+        }
+        (pb::KeyOutcome::Done, ExpectedResponseKind::Prepared) => {
+            let pb::PreparedWrites { entries, in_sync_hash, needs_finish } =
+                response.prepared.ok_or_else(malformed_message_error)?;
+            Ok(PartitionOwnerResponse::Prepared(PreparedWrites {
+                entries,
+                serving_hash: in_sync_hash,
+                needs_finish,
+            }))
         }
         (pb::KeyOutcome::Done, ExpectedResponseKind::ScanPage) => {
             let pb::ScannedKeys {

@@ -1,11 +1,12 @@
 //! The steps that every write to a Redis key goes through: authorization, application and acknowledgment.
 
-use std::collections::BTreeSet;
-
+use bytes::Bytes;
+use futures::future::{join_all, try_join_all};
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::{Command, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite};
 use sojourn_model::internal::carry_over::recreate_as_rewrite;
+use sojourn_model::internal::late_delete::NO_LOGOUT_RULE_CODE;
 use sojourn_model::internal::versions::NEVER_RULE_CODE;
 use sojourn_model::session::{Dot, Key, Partition, SessionView};
 use sojourn_model::step::SessionCommandError;
@@ -15,6 +16,7 @@ use sojourn_replication::{Consistency, PartitionOwnershipView};
 use sojourn_storage::engine::{Durability, EngineError, ExecuteOptions, LoggedWrite, NamespaceUsage};
 
 use super::accounting::UnfinishedRequests;
+use super::owner_messages::ends_key;
 use super::{CONCURRENT_KEYS_MAX, RedisKeyService};
 use crate::access::Role;
 use crate::audit::AuditEntry;
@@ -31,7 +33,8 @@ pub struct UnacknowledgedWrites {
     /// the namespace's policy requires.
     required_confirmations: Vec<(Partition, Dot, Consistency)>,
     last_log_block_number: u64,
-    needs_fsync: bool,
+    /// The writes that must survive a power loss of the whole region.
+    synced_writes: Vec<(Partition, Dot)>,
     /// The failover status from before the first write.
     failover_status: FailoverStatus,
     pub(super) requests: UnfinishedRequests,
@@ -61,7 +64,7 @@ impl UnacknowledgedWrites {
     }
 
     pub(super) fn needs_disk_sync(&self) -> bool {
-        self.needs_fsync || !self.required_confirmations.is_empty()
+        !self.synced_writes.is_empty() || !self.required_confirmations.is_empty()
     }
 
     fn add(&mut self, partition: Partition, logged: LoggedWrite) {
@@ -78,12 +81,26 @@ impl UnacknowledgedWrites {
     }
 }
 
-pub(super) enum KeyWriteOutcome {
-    Written,
+pub(super) enum KeyWriteOutcome<T = ()> {
+    Written(T),
     /// The record is not in memory, the log is full, or the lease has expired. Nothing was changed.
     WouldBlock,
     /// Since the key was read, another region has deleted it or created it again. Nothing was changed.
     KeyDeletedOrRecreated,
+}
+
+impl<T> KeyWriteOutcome<T> {
+    fn from_engine<W>(
+        result: Result<Option<W>, EngineError>,
+        on_written: impl FnOnce(W) -> T,
+    ) -> Result<Self, Failure> {
+        match result {
+            Ok(Some(written)) => Ok(Self::Written(on_written(written))),
+            Ok(None) => Ok(Self::WouldBlock),
+            Err(EngineError::Refused(SessionCommandError::Revoked)) => Ok(Self::KeyDeletedOrRecreated),
+            Err(error) => Err(error.into()),
+        }
+    }
 }
 
 /// Returns the `Method` label under which a write is counted in the metrics.
@@ -156,28 +173,80 @@ impl RedisKeyService {
         } else {
             level
         };
-        let ack = level != Consistency::LocalOne;
-        let options = ExecuteOptions {
-            ack,
-            limits: Some(self.storage_limits_per_redis_key.clone()),
-            ..ExecuteOptions::default()
-        };
+        let needs_quorum = level != Consistency::LocalOne;
+        let needs_sync = durability == Durability::Synced;
+        let options = ExecuteOptions { ack: needs_quorum || needs_sync, ..self.write_options() };
         let rewrite = self.rewrite_if_flushed(key, command, policy);
         let command = rewrite.as_ref().unwrap_or(command);
-        let lease_expires_at = region.write_lease_expires_at();
-        let logged = match engine.try_write_redis_key_under_lease(key, command, &options, lease_expires_at) {
-            Ok(Some(logged)) => logged,
-            Ok(None) => return Ok(KeyWriteOutcome::WouldBlock),
-            Err(EngineError::Refused(SessionCommandError::Revoked)) => {
-                return Ok(KeyWriteOutcome::KeyDeletedOrRecreated);
+        let written =
+            engine.try_write_redis_key_under_lease(key, command, &options, region.write_lease_expires_at());
+        KeyWriteOutcome::from_engine(written, |logged| {
+            let partition = engine.partition_for_key(&key);
+            unacknowledged.add(partition, logged);
+            unacknowledged
+                .required_confirmations
+                .extend(needs_quorum.then_some((partition, logged.dot, level)));
+            unacknowledged.synced_writes.extend(needs_sync.then_some((partition, logged.dot)));
+        })
+    }
+
+    /// Like [`Self::apply_write`], but only returns the write's log entry.
+    pub(super) fn prepare_write(
+        &self,
+        key: Key,
+        command: &Command,
+        policy: &RedisKeyPolicy,
+        region: &PartitionOwnershipView,
+    ) -> Result<KeyWriteOutcome<Bytes>, Failure> {
+        let rewrite = self.rewrite_if_flushed(key, command, policy);
+        let command = rewrite.as_ref().unwrap_or(command);
+        let engine = &self.coordinator.engine;
+        let prepared = engine.try_prepare_write_under_lease(
+            key,
+            command,
+            &self.write_options(),
+            region.write_lease_expires_at(),
+        );
+        KeyWriteOutcome::from_engine(prepared, |entry| entry)
+    }
+
+    pub(super) fn write_options(&self) -> ExecuteOptions {
+        ExecuteOptions {
+            limits: Some(self.storage_limits_per_redis_key.clone()),
+            ..ExecuteOptions::default()
+        }
+    }
+
+    /// Returns whether a write to one key is harmless if an owner that has failed delivers it late. Most such writes
+    /// lose by timestamp, and a logout should win. Any other write that ends a generation would undo later writes.
+    pub(super) fn may_arrive_late(
+        &self,
+        write: &RedisKeyWrite,
+        record: &Bytes,
+        region: &PartitionOwnershipView,
+    ) -> bool {
+        let is_harmless = match &write.action {
+            RedisKeyAction::Update => true,
+            RedisKeyAction::CreateOrReplace(birth) => match birth.creation_cause {
+                RedisKeyCreationCause::DeleteAndRecreate | RedisKeyCreationCause::Compaction => {
+                    ends_key(write)
+                }
+                RedisKeyCreationCause::UnversionedCreation | RedisKeyCreationCause::WriteToAbsentKey => true,
+            },
+            RedisKeyAction::Delete { .. } => {
+                self.is_session(record) || sojourn_model::injected_bug!(DeleteIsNotStaged)
             }
-            Err(error) => return Err(error.into()),
         };
-        let partition = engine.partition_for_key(&key);
-        unacknowledged.add(partition, logged);
-        unacknowledged.required_confirmations.extend(ack.then_some((partition, logged.dot, level)));
-        unacknowledged.needs_fsync |= durability == Durability::Synced;
-        Ok(KeyWriteOutcome::Written)
+        is_harmless || !region.has_several_members()
+    }
+
+    fn is_session(&self, record: &Bytes) -> bool {
+        SessionView::open(record, &self.coordinator.decode_limits).is_ok_and(|mut view| {
+            view.redis_after_delete_rule_code() > NO_LOGOUT_RULE_CODE
+                || view
+                    .take_auth_state()
+                    .is_ok_and(|login| login.is_some_and(|login| !login.principal.is_empty()))
+        })
     }
 
     /// Returns the command to use instead of one that recreates a flushed key. The engine knows nothing about flushes.
@@ -249,38 +318,54 @@ impl RedisKeyService {
         };
         // If no other replica has the writes in memory, they must at least reach the operating system to
         // survive a process crash.
-        if unacknowledged.needs_fsync {
+        if !unacknowledged.synced_writes.is_empty() {
             engine.wait_until_log_block_synced(unacknowledged.last_log_block_number).await?;
+            let writes = unacknowledged
+                .synced_writes
+                .iter()
+                .filter(|_| !sojourn_model::injected_bug!(SyncedOnlyAtOwner));
+            let synced = join_all(
+                writes.map(|(partition, dot)| self.replication.wait_for_region_sync(*partition, *dot)),
+            );
+            if tokio::time::timeout(deadline.remaining_wait_time(&*self.coordinator.env.clock), synced)
+                .await
+                .is_err()
+            {
+                return unknown_outcome("the region's replicas did not sync the write");
+            }
         } else if !is_replicated {
             engine.wait_until_log_block_written(unacknowledged.last_log_block_number).await?;
         }
-        if !unacknowledged.required_confirmations.is_empty() {
-            let wait = deadline.remaining_wait_time(&*self.coordinator.env.clock) / 2;
-            let confirm = |&(partition, dot, level)| {
-                self.replication.wait_for_confirmations(partition, dot, level, wait)
-            };
-            let results =
-                futures::future::join_all(unacknowledged.required_confirmations.iter().map(confirm)).await;
-            self.report_missed_quorum(results.iter().filter(|result| result.is_err()).count())?;
-        }
-        Ok(())
+        self.wait_for_quorum(&unacknowledged.required_confirmations, deadline).await
     }
 
-    /// Waits for the quorum of the keys that a commit has left unchanged. It may be the retry of a write that missed it.
-    pub(super) async fn confirm_unwritten_keys(
+    pub(super) async fn wait_for_quorum(
         &self,
-        keys: &[Key],
-        commands: &[(Key, Command)],
-        policy: &RedisKeyPolicy,
+        writes: &[(Partition, Dot, Consistency)],
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let (level, _) = policy.default_consistency_and_durability();
-        let written: BTreeSet<&Key> = commands.iter().map(|(key, _)| key).collect();
+        if writes.is_empty() {
+            return Ok(());
+        }
+        let wait = deadline.remaining_wait_time(&*self.coordinator.env.clock) / 2;
+        let confirm =
+            |&(partition, dot, level)| self.replication.wait_for_confirmations(partition, dot, level, wait);
+        let results = join_all(writes.iter().map(confirm)).await;
+        self.report_missed_quorum(results.iter().filter(|result| result.is_err()).count())
+    }
+
+    /// Waits for the quorum of keys for which this node has no write that replicas would confirm.
+    pub(super) async fn poll_for_quorum(
+        &self,
+        keys: &[Key],
+        level: Consistency,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
         for keys in keys.chunks(CONCURRENT_KEYS_MAX) {
             let wait = deadline.remaining_wait_time(&*self.coordinator.env.clock) / 2;
-            let unwritten = keys.iter().filter(|key| !written.contains(key));
-            let checks = unwritten.map(|key| self.coordinator.is_record_replicated(*key, level, wait));
-            let results = futures::future::try_join_all(checks).await?;
+            let results =
+                try_join_all(keys.iter().map(|key| self.coordinator.is_record_replicated(*key, level, wait)))
+                    .await?;
             self.report_missed_quorum(results.iter().filter(|is_replicated| !**is_replicated).count())?;
         }
         Ok(())

@@ -59,7 +59,7 @@ impl Engine {
 
         let backlogs_at_startup = store.get(Tree::Meta, &BACKLOGS_KEY)?.unwrap_or_default();
 
-        let StoredLogSummary { block_sizes, next_block_number, highest_timestamp } =
+        let StoredLogSummary { block_sizes, next_block_number, highest_timestamp, local_records } =
             StoredLogSummary::scan_and_delete_corrupt_blocks(&*store)?;
         let data_loss = detect_data_loss(&*store, &block_sizes)?;
         let has_lost_records = data_loss == Some(DataLoss::UnknownRecords);
@@ -97,6 +97,7 @@ impl Engine {
             backlogs_at_startup,
             foreign_write_count: AtomicU64::new(0),
             displaced_records: Mutex::new(DisplacedRecords::load(&*store)?),
+            local_records: Mutex::new(local_records),
             serving_majority: Mutex::default(),
             tombstone_collection_until_ms: AtomicU64::new(u64::MAX),
             logouts_applied_until_ms: AtomicU64::new(0),

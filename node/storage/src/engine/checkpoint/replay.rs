@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use sojourn_model::internal::is_older_than_retention;
+use sojourn_model::internal::staged::DOT_RESERVATION;
 use sojourn_model::session::{DecodeError, Session};
 
 use super::withheld::withhold;
@@ -29,6 +30,9 @@ impl EngineShared {
                 && is_older_than_retention(block.highest_timestamp >> 16, self.env.clock.wall_ms());
             for entry in block.entries().map(|entry| entry.to_entry()) {
                 let (partition, cell) = self.partition_cell_for_key(&entry.key)?;
+                if is_too_old && entry.fragment == DOT_RESERVATION {
+                    continue;
+                }
                 if is_too_old {
                     let key = RecordKey { partition, key: entry.key };
                     self.store.apply(withhold(
@@ -72,6 +76,9 @@ impl EngineShared {
             }
             state.received_dots.add(entry.dot());
             state.retain_block_until_checkpoint(block);
+            if entry.fragment == DOT_RESERVATION {
+                return Ok(());
+            }
             let fragment = self.decode_logged_write(entry, block)?;
             if sojourn_model::injected_bug!(ReplayDropsRevocations) && fragment.body().is_none() {
                 return Ok(());

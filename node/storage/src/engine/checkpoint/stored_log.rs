@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::engine::disk::salvage;
+use crate::engine::local_records::LocalRecords;
 use crate::engine::log::decode_block;
 use crate::store::keys::{LogBlockKey, StoreKey};
 use crate::store::{Batch, Store, StoreError, Tree};
@@ -18,6 +19,7 @@ pub(super) struct StoredLogSummary {
     pub(super) next_block_number: u64,
     /// The highest timestamp in any block header.
     pub(super) highest_timestamp: u64,
+    pub(super) local_records: LocalRecords,
 }
 
 impl StoredLogSummary {
@@ -26,7 +28,12 @@ impl StoredLogSummary {
     /// A last block that a crash left partly written is safe to delete, because none of its writes was
     /// acknowledged as synced. Peers resend the entries of any other corrupt block.
     pub(super) fn scan_and_delete_corrupt_blocks(store: &dyn Store) -> Result<Self, StoreError> {
-        let mut log = Self { block_sizes: BTreeMap::new(), next_block_number: 1, highest_timestamp: 0 };
+        let mut log = Self {
+            block_sizes: BTreeMap::new(),
+            next_block_number: 1,
+            highest_timestamp: 0,
+            local_records: LocalRecords::default(),
+        };
         let mut removals = Batch::default();
         loop {
             let range = LogBlockKey::range(log.next_block_number, u64::MAX);
@@ -50,6 +57,7 @@ impl StoredLogSummary {
                     Ok(block) => {
                         log.highest_timestamp = log.highest_timestamp.max(block.highest_timestamp);
                         log.block_sizes.insert(number, size);
+                        log.local_records.replay(&block);
                     }
                     Err(error) => {
                         sojourn_base::warn!(

@@ -29,6 +29,8 @@ impl EngineShared {
 
     /// Like [`Self::truncate_log_before`], for a caller that holds the checkpoint lock.
     pub(super) async fn truncate_log(self: &Arc<Self>, end: u64) -> Result<bool, EngineError> {
+        let bytes_max = self.log_capacity.lock().limit_bytes();
+        self.move_local_records_before(end.max(self.log.first_block_within(bytes_max))).await?;
         // Read this before inspecting the partitions. Entries that are appended in the meantime go into this
         // block or later ones, which are kept.
         let newest = self.log.newest_block_number().unwrap_or_default();
@@ -38,13 +40,16 @@ impl EngineShared {
             .iter()
             .filter_map(|cell| cell.state.lock().oldest_block_needed_for_recovery())
             .fold(newest.max(first_unsynced), u64::min);
-        let possible_end = end.min(oldest_needed).min(first_unsynced);
+        let oldest_needed = match sojourn_model::injected_bug!(PurgeOutrunsCheckpoint) {
+            true => oldest_needed.max(end),
+            false => oldest_needed,
+        };
+        let oldest_kept = self.local_records.lock().oldest_block().unwrap_or(u64::MAX).min(oldest_needed);
+        let possible_end = end.min(oldest_kept).min(first_unsynced);
         self.run_store_operation(move |shared| {
             shared.store.release_log_blocks_before(oldest_needed)?;
             let bytes_max = shared.update_log_limit();
-            if let Some(first) =
-                shared.log.truncate(&*shared.store, oldest_needed, possible_end, bytes_max)?
-            {
+            if let Some(first) = shared.log.truncate(&*shared.store, oldest_kept, possible_end, bytes_max)? {
                 for cell in &shared.partition_states {
                     cell.state.lock().log_entry_locations.remove_entries_before_block(first);
                 }

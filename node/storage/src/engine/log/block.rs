@@ -4,7 +4,7 @@
 //! The checksum is the 64-bit XXH3 hash of the preceding bytes, seeded with the block number.
 //!
 //! An entry consists of its origin, sequence number, key (16 bytes), flags (bit 0 is `ack`) and fragment.
-//! Numbers are encoded as LEB128.
+//! Numbers are encoded as LEB128. An entry with the replica ID 0 is a local record (data format 13).
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
@@ -85,6 +85,20 @@ pub(in crate::engine) struct LogEntryView<'a> {
 }
 
 impl<'a> LogEntryView<'a> {
+    pub(in crate::engine) fn for_local_record(id: Key, value: &'a [u8]) -> Self {
+        Self {
+            origin: Origin::default(),
+            seq: 0,
+            record_key: id,
+            needs_replica_confirmation: false,
+            encoded_change: value,
+        }
+    }
+
+    pub(super) fn is_local_record(&self) -> bool {
+        self.origin.replica == ReplicaId(0)
+    }
+
     /// Decodes the entry at the start of `rest`, and advances `rest` past it. Returns `None` if `rest` is
     /// empty or malformed.
     pub(super) fn decode_next(rest: &mut &'a [u8]) -> Option<Self> {
@@ -190,8 +204,16 @@ impl LogBlock {
         &self.encoded_entries
     }
 
-    /// Returns the entries in the order in which they were appended.
+    /// Returns the writes in the order in which they were appended.
     pub(in crate::engine) fn entries(&self) -> impl Iterator<Item = LogEntryView<'_>> {
+        self.entries_and_local_records().filter(|entry| !entry.is_local_record())
+    }
+
+    pub(in crate::engine) fn local_records(&self) -> impl Iterator<Item = LogEntryView<'_>> {
+        self.entries_and_local_records().filter(LogEntryView::is_local_record)
+    }
+
+    pub(super) fn entries_and_local_records(&self) -> impl Iterator<Item = LogEntryView<'_>> {
         let mut rest = &self.encoded_entries[..];
         std::iter::from_fn(move || LogEntryView::decode_next(&mut rest))
     }
@@ -251,7 +273,7 @@ mod tests {
         #[test]
         fn round_trip(number: u64, hlc: u64, entries in proptest::collection::vec(entry(), 0..8)) {
             let block = build_block(number, hlc, &entries);
-            prop_assert_eq!(block.entries().map(LogEntryView::to_entry).collect::<Vec<_>>(), entries);
+            prop_assert_eq!(block.entries_and_local_records().map(LogEntryView::to_entry).collect::<Vec<_>>(), entries);
             prop_assert_eq!(LogBlock::decode(number, &block.encode()), Ok(block));
         }
 
@@ -274,7 +296,7 @@ mod tests {
             let mut checked = [&[BLOCK_FORMAT_VERSION][..], &noise].concat();
             checked.extend(xxh3_64_with_seed(&checked, 1).to_le_bytes());
             if let Ok(block) = LogBlock::decode(1, &checked) {
-                prop_assert_eq!(block.entries().count() as u64, block.entry_count);
+                prop_assert_eq!(block.entries_and_local_records().count() as u64, block.entry_count);
             }
         }
     }

@@ -312,6 +312,18 @@ impl ReplicationLog {
         Ok(self.state.lock().stored_block_sizes.keys().copied().collect())
     }
 
+    /// Returns the number of the oldest block that remains if the log is truncated to `bytes_max`.
+    pub(super) fn first_block_within(&self, bytes_max: u64) -> u64 {
+        let log_state = self.state.lock();
+        let mut remaining_bytes = log_state.disk_bytes;
+        let excess = log_state.stored_block_sizes.iter().take_while(|(_, size)| {
+            let is_excess = remaining_bytes > bytes_max;
+            remaining_bytes = remaining_bytes.saturating_sub(**size);
+            is_excess
+        });
+        excess.last().map_or(0, |(number, _)| number + 1)
+    }
+
     /// Returns the total bytes written to disk since startup.
     pub(super) fn bytes_written_since_startup(&self) -> u64 {
         self.state.lock().bytes_written_since_startup

@@ -52,8 +52,9 @@ impl ReplicationLog {
                 None => return None,
             };
             let mut rest = encoded.get(position.offset_bytes..)?;
-            let views =
-                std::iter::from_fn(|| LogEntryView::decode_next(&mut rest)).take(items_max - entries.len());
+            let views = std::iter::from_fn(|| LogEntryView::decode_next(&mut rest))
+                .filter(|entry| !entry.is_local_record())
+                .take(items_max - entries.len());
             entries.extend(views.map(|entry| Arc::new(entry.to_entry())));
             position.offset_bytes = encoded.len() - rest.len();
             if is_open || entries.len() == items_max {

@@ -115,7 +115,8 @@ impl ReplicationLog {
     ) -> Result<(), StoreError> {
         let Some(original) = read_block(store, number)? else { return Ok(()) };
         let mut block = LogBlock::new(number, original.highest_timestamp);
-        original.entries().filter(should_keep).for_each(|entry| block.push(entry));
+        let is_kept = |entry: &LogEntryView<'_>| entry.is_local_record() || should_keep(entry);
+        original.entries_and_local_records().filter(is_kept).for_each(|entry| block.push(entry));
         self.replace_block(store, number, block.encode())
     }
 

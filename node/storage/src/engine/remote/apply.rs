@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::future::{join, join_all};
+use sojourn_model::internal::staged::DOT_RESERVATION;
 use sojourn_model::session::{Dot, Partition, Session};
 use sojourn_model::validate::replicated::{LocallyAssignedWriteIds, newest_hlc, validate_fragment};
 
@@ -200,6 +201,9 @@ impl EngineShared {
         if !partition.received_dots.can_track_dot(dot) {
             return Ok(ApplyEntryOutcome::DroppedWithoutApplying);
         }
+        if entry.fragment == DOT_RESERVATION {
+            return self.append_and_apply_entry(partition, entry, 0, |_| {});
+        }
         let fragment = match self.decode_and_validate_entry(partition, entry) {
             Ok(fragment) => fragment,
             Err(_) if sojourn_model::injected_bug!(PoisonIsPassedOn) => {
@@ -251,7 +255,7 @@ impl EngineShared {
         apply: impl FnOnce(&mut PartitionState),
     ) -> Result<ApplyEntryOutcome, EngineError> {
         let dot = entry.dot();
-        self.write_pacing.replicated.add_logged_bytes(entry.as_view().memory_bytes());
+        self.write_pacing.replicated.add_logged_bytes(entry.memory_bytes());
         let block = self.log.append(entry.as_view(), hlc, u64::MAX)?;
         if partition.received_dots.add(dot) != AddDotOutcome::Added {
             return Ok(ApplyEntryOutcome::Duplicate);

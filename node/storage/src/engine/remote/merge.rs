@@ -41,7 +41,7 @@ pub(in crate::engine) enum MergeOutcome {
 
 impl EngineShared {
     /// Computes the result of merging `other` into the record for `key`, without applying it.
-    pub(super) fn compute_merge(
+    pub(in crate::engine) fn compute_merge(
         &self,
         partition: &mut PartitionState,
         key: Key,
@@ -231,7 +231,7 @@ impl EngineShared {
     ///
     /// If the merge ends the session, caches the old content for the change feed. If this node has received
     /// only part of the record, requests a full copy from peers.
-    pub(super) fn apply_record_change(
+    pub(in crate::engine) fn apply_record_change(
         &self,
         partition: &mut PartitionState,
         key: Key,

@@ -10,6 +10,7 @@ mod disk;
 mod expiries;
 mod idle;
 mod local;
+mod local_records;
 mod log_feed;
 mod memory;
 mod postponed;

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use sojourn_model::command::{Command, RedisKeyAction};
-use sojourn_model::session::Partition;
+use sojourn_model::session::{Partition, Session};
 
 use super::pacing::Pace;
 use crate::engine::Engine;
@@ -93,6 +93,12 @@ impl EngineShared {
     ) -> Result<(), EngineError> {
         self.wait_while_throttled(partition, command).await;
         self.wait_for_capacity(self.classify_local_write(partition, command)).await
+    }
+
+    /// A prepared write was admitted already, and blocks its key. It waits only as long as a replicated one.
+    pub(super) async fn wait_until_may_publish(&self, fragment: &Session) -> Result<(), EngineError> {
+        self.wait_for_capacity(if fragment.has_ended() { WriteClass::Urgent } else { WriteClass::Background })
+            .await
     }
 
     fn classify_local_write(&self, partition: Partition, command: &Command) -> WriteClass {

@@ -6,7 +6,7 @@ use sojourn_model::command::{Command, Reply};
 use sojourn_model::session::hlc::timestamp_from_wall_ms;
 use sojourn_model::session::{AttributeRef, Dot, Key, SessionView, Stamp, UndecodedSessionFieldCounts};
 use sojourn_model::step::{
-    AttributeOverwriteOutcome, StepContext, overwritten_attributes, try_overwrite_attributes,
+    AttributeOverwriteOutcome, StepContext, StepOutput, overwritten_attributes, try_overwrite_attributes,
 };
 use sojourn_model::validate::limits::{check_encoded_size, check_total_entries};
 
@@ -27,10 +27,18 @@ pub(super) struct PendingWrite<'w> {
 }
 
 impl PendingWrite<'_> {
-    /// Gives the write the timestamp `hlc`, and lets its replication wait for another write.
-    pub(super) fn into_lazy(mut self, hlc: u64) -> Self {
-        self.step_context.stamp.hlc = hlc;
+    /// Lets the write's replication wait for another write.
+    pub(super) fn into_lazy(self) -> Self {
         Self { is_lazy: true, ..self }
+    }
+
+    pub(super) fn with_timestamp(mut self, hlc: u64) -> Self {
+        self.step_context.stamp.hlc = hlc;
+        self
+    }
+
+    pub(super) fn dot(&self) -> Dot {
+        self.step_context.dot
     }
 
     pub(super) fn to_log_entry(&self, fragment: Bytes) -> LogEntry {
@@ -38,6 +46,13 @@ impl PendingWrite<'_> {
         let ExecuteOptions { ack, trace, .. } = self.options;
         LogEntry { origin, seq, key: self.record_key, ack: *ack, fragment, trace: trace.clone() }
     }
+}
+
+/// What a command would do to its record.
+pub(super) struct EvaluatedWrite {
+    step: StepOutput,
+    /// The new record and the content of the log entry, unless the command changes nothing.
+    pub(super) change: Option<(Bytes, Bytes)>,
 }
 
 impl EngineShared {
@@ -65,17 +80,20 @@ impl EngineShared {
         key: Key,
         fragment: Bytes,
     ) -> Result<(), EngineError> {
-        // A wrong wall clock must not advance the hybrid logical clock.
-        let now_ms =
-            self.trusted_wall_ms().unwrap_or_else(|_| self.hybrid_clock.lock().last_timestamp() >> 16);
         let options = ExecuteOptions::default();
-        let write = self.create_pending_write(self.next_dot(partition), key, &options, now_ms);
+        let write =
+            self.create_pending_write(self.next_dot(partition), key, &options, self.maintenance_time_ms());
         self.append_write_to_log(partition, &write, &fragment)?;
         self.publish_write(&write, || fragment);
         Ok(())
     }
 
-    fn publish_write(&self, write: &PendingWrite<'_>, fragment: impl FnOnce() -> Bytes) {
+    /// A wrong wall clock must not advance the hybrid logical clock.
+    pub(super) fn maintenance_time_ms(&self) -> u64 {
+        self.trusted_wall_ms().unwrap_or_else(|_| self.hybrid_clock.lock().last_timestamp() >> 16)
+    }
+
+    pub(super) fn publish_write(&self, write: &PendingWrite<'_>, fragment: impl FnOnce() -> Bytes) {
         let entry = || write.to_log_entry(fragment());
         if write.is_lazy {
             self.recent_local_commits.push_lazily(entry)
@@ -145,6 +163,28 @@ impl EngineShared {
         Ok(WriteOutcome { reply: Reply::Updated, dot: Some(step_context.dot), log_block_number: Some(block) })
     }
 
+    /// Runs the full step, and checks the limits.
+    pub(super) fn evaluate_pending_write(
+        &self,
+        old_record: Option<&Bytes>,
+        PendingWrite { step_context, .. }: &PendingWrite<'_>,
+        command: &Command,
+    ) -> Result<EvaluatedWrite, EngineError> {
+        let (step, state) = self.evaluate_command(old_record, command, step_context)?;
+        let Some(fragment) = &step.fragment else { return Ok(EvaluatedWrite { step, change: None }) };
+        check_encoded_size(state.len(), step_context.limits)?;
+        if command.changes().is_some_and(|changes| changes.change_sets.iter().any(|set| !set.add.is_empty()))
+        {
+            check_total_entries(&state, &self.decode_limits)?;
+        }
+        // A create or a revocation replicates its entire state, so reuse the bytes that are already encoded.
+        let encoded = if *fragment == step.state { state.clone() } else { fragment.encode() };
+        let entry = self
+            .describe_ended_session(old_record, fragment, &encoded, step_context.now_ms)
+            .unwrap_or(encoded);
+        Ok(EvaluatedWrite { step, change: Some((state, entry)) })
+    }
+
     fn apply_command_to_decoded_session(
         &self,
         partition: &mut PartitionState,
@@ -153,22 +193,13 @@ impl EngineShared {
     ) -> Result<WriteOutcome, EngineError> {
         let &PendingWrite { record_key, ref step_context, .. } = write;
         let old_record = partition.cached_record(&record_key).cloned();
-        let (step, state) = self.evaluate_command(old_record.as_ref(), command, step_context)?;
-        let Some(fragment) = step.fragment else {
+        let EvaluatedWrite { step, change } =
+            self.evaluate_pending_write(old_record.as_ref(), write, command)?;
+        let Some((decoded, (state, fragment))) = step.fragment.zip(change) else {
             return Ok(WriteOutcome { reply: step.reply, dot: None, log_block_number: None });
         };
-        check_encoded_size(state.len(), step_context.limits)?;
-        if command.changes().is_some_and(|changes| changes.change_sets.iter().any(|set| !set.add.is_empty()))
-        {
-            check_total_entries(&state, &self.decode_limits)?;
-        }
         let changed =
-            ChangedRecordParts::for_write(&fragment, old_record.as_ref(), self.config.base_bytes_min);
-        // A create or a revocation replicates its entire state, so reuse the bytes that are already encoded.
-        let encoded = if fragment == step.state { state.clone() } else { fragment.encode() };
-        let fragment = self
-            .describe_ended_session(old_record.as_ref(), &fragment, &encoded, step_context.now_ms)
-            .unwrap_or(encoded);
+            ChangedRecordParts::for_write(&decoded, old_record.as_ref(), self.config.base_bytes_min);
         let block = self.append_write_to_log(partition, write, &fragment)?;
         self.queue_if_it_may_end_sessions(record_key, &state);
         partition.replace_record(record_key, old_record.as_ref(), Some(state), !step.state.complete, changed);

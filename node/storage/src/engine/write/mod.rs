@@ -10,6 +10,7 @@ mod prune;
 mod redact;
 mod redis_key;
 mod run_step;
+pub(crate) mod staged;
 pub(super) mod stalled;
 mod stamp;
 pub(super) mod throttle;

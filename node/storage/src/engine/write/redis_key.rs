@@ -7,9 +7,11 @@ use sojourn_model::command::{Command, RedisKeyAction};
 use sojourn_model::session::{Dot, Key, SessionView};
 
 use super::ExecuteOptions;
+use super::apply::PendingWrite;
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
 use crate::engine::partition::{CacheLookup, PartitionState};
+use crate::engine::shared::EngineShared;
 
 /// A write's unique ID, and the log block that contains the write.
 #[derive(Clone, Copy, Debug)]
@@ -34,48 +36,22 @@ impl Engine {
     ) -> Result<Option<LoggedWrite>, EngineError> {
         let shared = &self.shared;
         let (partition, cell) = shared.partition_cell_for_key(&key)?;
-        if !shared.may_write_now(partition, command) {
-            return Ok(None);
-        }
-        let action =
-            if let Command::WriteRedisKey(write) = command { &write.action } else { &RedisKeyAction::Update };
-        let write = |state: &mut PartitionState| {
-            if state.pending_disk_cleanup().is_some() {
-                return Err(EngineError::not_ready("the key's partition has moved to other nodes"));
-            }
-            if state.cached_record(&key).is_none() {
-                match (state.look_up_record(&key, None), action) {
-                    (CacheLookup::Absent, _) => {}
-                    // This tombstone wins over whatever the lost record contained.
-                    (
-                        CacheLookup::LostAwaitingRepair,
-                        RedisKeyAction::Delete { allows_recreating_key: true, .. },
-                    ) => {}
-                    _ => return Ok(None),
-                }
-            }
-            // Namespace usage includes a record until it is revoked or lapses, even if it has expired.
-            let was_counted = !matches!(action, RedisKeyAction::Update)
-                && state.cached_record(&key).is_some_and(|record| {
-                    SessionView::open(record, &shared.decode_limits).is_ok_and(|view| !view.has_ended())
-                });
-            let now_ms = shared.trusted_wall_ms()?;
-            let outcome = shared.prune_and_apply(state, key, command, now_ms, |state| {
-                let write = shared.create_pending_write(shared.next_dot(state), key, options, now_ms);
-                // The process can pause at any point, so check the lease after taking the timestamp. A later timestamp
-                // would win over the writes that the next owner has acknowledged.
-                let has_lease = shared.env.clock.monotonic() < lease_expires_at;
-                has_lease.then(|| shared.apply_pending_write(state, &write, command)).transpose()
+        let action = action_of(command);
+        let written =
+            shared.try_run_redis_write(key, command, options, lease_expires_at, |state, write| {
+                // Namespace usage includes a record until it is revoked or lapses, even if it has expired.
+                let was_counted = !matches!(action, RedisKeyAction::Update)
+                    && state.cached_record(&key).is_some_and(|record| {
+                        SessionView::open(record, &shared.decode_limits).is_ok_and(|view| !view.has_ended())
+                    });
+                let outcome = shared.apply_pending_write(state, &write, command)?;
+                let bytes = state.cached_record(&key).map_or(0, |record| record.len() as u64);
+                let logged = outcome.dot.zip(outcome.log_block_number);
+                Ok(logged.map(|(dot, log_block_number)| {
+                    (LoggedWrite { dot, log_block_number }, was_counted, bytes)
+                }))
             })?;
-            let bytes = state.cached_record(&key).map_or(0, |record| record.len() as u64);
-            let logged = outcome
-                .and_then(|outcome| outcome.dot.zip(outcome.log_block_number))
-                .map(|(dot, log_block_number)| LoggedWrite { dot, log_block_number });
-            Ok(logged.map(|logged| (logged, was_counted, bytes)))
-        };
-        let Some((logged, was_counted, bytes)) = shared.with_partition_lock(cell, write)? else {
-            return Ok(None);
-        };
+        let Some((logged, was_counted, bytes)) = written.flatten() else { return Ok(None) };
         match action {
             RedisKeyAction::CreateOrReplace(birth) if !was_counted => {
                 shared.namespace_usage_tracker.lock().add_session(partition, &birth.namespace, bytes);
@@ -110,5 +86,52 @@ impl Engine {
         let log_block_number = self.shared.log.newest_block_number()?;
         self.release_lazy_writes();
         (seq > 0).then_some(LoggedWrite { dot: Dot { origin, seq }, log_block_number })
+    }
+}
+
+fn action_of(command: &Command) -> &RedisKeyAction {
+    if let Command::WriteRedisKey(write) = command { &write.action } else { &RedisKeyAction::Update }
+}
+
+impl EngineShared {
+    /// Calls `run` under the partition's lock with the write's dot and timestamp. Returns `None` instead if the write
+    /// would have to wait, or the lease has expired.
+    #[inline]
+    pub(super) fn try_run_redis_write<T>(
+        &self,
+        key: Key,
+        command: &Command,
+        options: &ExecuteOptions,
+        lease_expires_at: Duration,
+        run: impl Fn(&mut PartitionState, PendingWrite<'_>) -> Result<T, EngineError>,
+    ) -> Result<Option<T>, EngineError> {
+        let (partition, cell) = self.partition_cell_for_key(&key)?;
+        if !self.may_write_now(partition, command) {
+            return Ok(None);
+        }
+        self.with_partition_lock(cell, |state| {
+            if state.pending_disk_cleanup().is_some() {
+                return Err(EngineError::not_ready("the key's partition has moved to other nodes"));
+            }
+            if state.cached_record(&key).is_none() {
+                match (state.look_up_record(&key, None), action_of(command)) {
+                    (CacheLookup::Absent, _) => {}
+                    // This tombstone wins over whatever the lost record contained.
+                    (
+                        CacheLookup::LostAwaitingRepair,
+                        RedisKeyAction::Delete { allows_recreating_key: true, .. },
+                    ) => {}
+                    _ => return Ok(None),
+                }
+            }
+            let now_ms = self.trusted_wall_ms()?;
+            self.prune_and_apply(state, key, command, now_ms, |state| {
+                let write = self.create_pending_write(self.next_dot(state), key, options, now_ms);
+                // The process can pause at any point, so check the lease after taking the timestamp. A later timestamp
+                // would win over the writes that the next owner has acknowledged.
+                let has_lease = self.env.clock.monotonic() < lease_expires_at;
+                has_lease.then(|| run(state, write)).transpose()
+            })
+        })
     }
 }

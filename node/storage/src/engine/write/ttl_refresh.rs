@@ -43,11 +43,16 @@ impl Engine {
             let used_at_ms = view.last_seen_ms().clamp(now_ms, now_ms.saturating_add(spread_ms));
             if let Command::WriteRedisKey(write) = &mut command {
                 write.now_ms = used_at_ms;
+                if sojourn_model::injected_bug!(RefreshKeepsOnlyTheExtension) {
+                    write.ttl_change = TtlChange::Set(used_at_ms.saturating_sub(view.last_seen_ms()));
+                }
             }
             let hlc = is_small_refresh(&view, ttl_ms, used_at_ms)
                 .then(|| refresh_timestamp(&view, earliest_hlc))?;
-            let write =
-                shared.create_pending_write(shared.next_dot(state), key, options, now_ms).into_lazy(hlc);
+            let write = shared
+                .create_pending_write(shared.next_dot(state), key, options, now_ms)
+                .into_lazy()
+                .with_timestamp(hlc);
             shared.apply_pending_write(state, &write, &command).ok()?.dot
         };
         let dot = shared.with_partition_lock(cell, refresh);

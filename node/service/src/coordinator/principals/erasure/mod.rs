@@ -72,6 +72,9 @@ impl RequestCoordinator {
             .await;
 
         let record = logout_record(started_ms);
+        if sojourn_model::injected_bug!(ErasureSparesSessions) {
+            return Ok(pb::ErasePrincipalResponse::default());
+        }
         let is_retry =
             self.engine.is_duplicate_request(&record.0, &options.write.client_options.idempotency_key);
         let logout_id = self.env.rng.with(|rng| rng.random());

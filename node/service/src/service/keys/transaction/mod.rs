@@ -3,14 +3,15 @@
 //! The handler runs on the node that the client is connected to. A single-key write that was not forwarded,
 //! or that its owner declined, first runs optimistically against the local replica, and is committed if the
 //! owner has the same version. Multi-key requests and retries after a conflict first lock their keys at the
-//! owners (two-phase locking), which makes them atomic across the region.
+//! owners (two-phase locking), which isolates them. Staging makes their commits atomic.
 //!
 //! A transaction's future is copied several times before it runs, so the rare waits are boxed to keep it small.
 
 mod commit;
-mod resume;
+mod interrupted_logout;
 mod snapshot;
-mod standby;
+mod staged;
+mod unfinalized;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,12 +29,15 @@ use sojourn_model::session::{Key, RedisKeyGeneration, SessionView};
 use sojourn_replication::PartitionOwner;
 use tokio::sync::SemaphorePermit;
 
+use self::interrupted_logout::{InterruptedLogout, Repetition};
 pub use self::snapshot::KeySnapshot;
-pub(super) use self::standby::CommitCopy;
+pub(super) use self::unfinalized::{UnfinalizedCommits, owner_changed_mid_write_error};
 use super::accounting::method_of_failed_request;
 use super::key_state::TransactionKeyState;
 use super::locks::LOCK_TTL;
-use super::owner_messages::{PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse};
+use super::owner_messages::{
+    PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse, ReadRequest,
+};
 use super::record::record_version;
 use super::write::metrics_label_for_write;
 use super::{
@@ -85,6 +89,7 @@ struct Transaction<'a> {
     locked_keys: Vec<(PartitionOwner, Vec<Key>)>,
     /// This transaction's share of `RedisKeyService::record_memory_budget`.
     memory_permits: Vec<SemaphorePermit<'a>>,
+    interrupted_logout: Option<InterruptedLogout>,
 }
 
 impl RedisKeyService {
@@ -103,14 +108,23 @@ impl RedisKeyService {
         permit.require_role(Role::Read)?;
         let started_at = self.monotonic_now();
         // The key is contended, so an optimistic commit would probably conflict.
-        access.needs_locks |= slow_path_reason == Some(RedisSlowPathReason::KeyLocked);
+        access.needs_locks |= access.may_write && slow_path_reason == Some(RedisSlowPathReason::KeyLocked);
         let execute = async {
             let _limit = permit.caller().acquire_concurrent_request_permit(permit.priority())?;
             let transact = |deadline| async move {
                 let mut transaction =
                     Transaction::new(self, permit.namespace().into(), permit.priority(), deadline);
                 transaction.add_keys(names)?;
-                transaction.run_until_committed(permit, access, slow_path_reason.is_some(), handler).await
+                let result = transaction
+                    .run_until_committed(permit, access, slow_path_reason.is_some(), handler)
+                    .await;
+                // A later error could claim that nothing was changed.
+                result.map_err(|failure| match transaction.interrupted_logout.take() {
+                    Some(interrupted) if failure.reason() != Reason::ConsistencyNotReached => {
+                        interrupted.failure
+                    }
+                    _ => failure,
+                })
             };
             self.coordinator.run_with_priority(permit.priority(), None, transact).await
         };
@@ -138,6 +152,7 @@ impl<'a> Transaction<'a> {
             key_states: Vec::new(),
             locked_keys: Vec::new(),
             memory_permits: Vec::new(),
+            interrupted_logout: None,
         }
     }
 
@@ -196,6 +211,15 @@ impl<'a> Transaction<'a> {
                 service.wait_before_retry(self.deadline).await?;
                 continue;
             };
+            let inexact_failure = match self
+                .interrupted_logout
+                .as_ref()
+                .map(|it| (self.plan_repetition(it.target), &it.failure))
+            {
+                Some((Repetition::Stop, failure)) => return Err(failure.clone()),
+                Some((Repetition::Inexact, failure)) => Some(failure.clone()),
+                Some((Repetition::Exact, _)) | None => None,
+            };
             if access.may_write
                 && (access.needs_locks || !is_single_command)
                 && paused_key_count < self.key_states.len()
@@ -225,7 +249,10 @@ impl<'a> Transaction<'a> {
             let key_views = self.key_states.iter().zip(&statuses).map(|(slot, &status)| {
                 Ok((&*slot.key_name, self.build_key_view_for_redis_command(slot, status)?))
             });
-            match handler(key_views.collect::<Result<_, Failure>>()?, &context) {
+            let outcome = handler(key_views.collect::<Result<_, Failure>>()?, &context);
+            let locks_may_expire =
+                self.key_states.len() > 1 && service.monotonic_now() > locked_at + LOCK_TTL * 3 / 4;
+            match outcome {
                 CommandHandlerOutcome::NeedsMoreKeys(_) if script_reruns >= SCRIPT_RERUNS_MAX => {
                     let message = format!(
                         "a script may be rerun at most {SCRIPT_RERUNS_MAX} times to discover undeclared keys; pass \
@@ -244,17 +271,31 @@ impl<'a> Transaction<'a> {
                     self.release_locks();
                     service.wait_before_retry(self.deadline).await?;
                 }
-                CommandHandlerOutcome::Commit(_) if !access.may_write => return Ok(RequestMethod::Get),
-                // The locks are about to expire, so start over.
-                CommandHandlerOutcome::Commit(_)
-                    if self.locked_keys.len() > 1
-                        && service.monotonic_now() > locked_at + LOCK_TTL * 3 / 4 => {}
-                CommandHandlerOutcome::Commit(writes) => {
+                // If its locks may have expired, a read continues below, where the owners compare the versions.
+                CommandHandlerOutcome::Commit(_) if !access.may_write && !locks_may_expire => {
+                    return Ok(RequestMethod::Get);
+                }
+                // Without staging, some owners could reject a commit that others apply.
+                CommandHandlerOutcome::Commit(writes)
+                    if locks_may_expire
+                        && !writes.is_empty()
+                        && self.locked_keys.len() > 1
+                        && !self.can_stage() => {}
+                CommandHandlerOutcome::Commit(mut writes) => {
+                    writes.retain(|_| access.may_write);
                     let method = writes
                         .first()
                         .map_or(RequestMethod::Get, |(_, write)| metrics_label_for_write(write));
-                    match self.commit(permit, &statuses, writes).await? {
-                        PartitionOwnerResponse::Done => return Ok(method),
+                    let logout = self.logout_target(&writes);
+                    let response = match (self.commit(permit, &policy, &statuses, writes).await, logout) {
+                        (Err(failure), Some(target)) if failure.reason() == Reason::TimedOut => {
+                            self.interrupted_logout.get_or_insert(InterruptedLogout { target, failure });
+                            PartitionOwnerResponse::NotOwner
+                        }
+                        (response, _) => response?,
+                    };
+                    match response {
+                        PartitionOwnerResponse::Done => return inexact_failure.map_or(Ok(method), Err),
                         PartitionOwnerResponse::NotOwner => service.wait_before_retry(self.deadline).await?,
                         _ if conflicts >= IMMEDIATE_RETRIES_MAX => {
                             service.wait_before_retry(self.deadline).await?
@@ -332,11 +373,15 @@ impl<'a> Transaction<'a> {
             }
             return Ok(Some(now));
         }
-        Box::pin(self.lock_and_read_keys(needs_lookup)).await
+        Box::pin(self.lock_and_read_keys(needs_lookup, access.may_write)).await
     }
 
     /// Locks and reads all keys at their owners, and returns like [`Self::read_and_lock_keys`].
-    async fn lock_and_read_keys(&mut self, needs_lookup: bool) -> Result<Option<Duration>, Failure> {
+    async fn lock_and_read_keys(
+        &mut self,
+        needs_lookup: bool,
+        may_write: bool,
+    ) -> Result<Option<Duration>, Failure> {
         let service = self.service;
         if needs_lookup {
             // The records are read again below, where they count against the memory budget.
@@ -360,12 +405,12 @@ impl<'a> Transaction<'a> {
                 matches!(owner, PartitionOwner::Peer(replica) if service.is_in_this_region(replica));
             let mut remaining = &indexes[..];
             while !remaining.is_empty() {
-                let operation = PartitionOwnerOperation::Read {
+                let operation = PartitionOwnerOperation::Read(ReadRequest {
                     transaction_id: self.id,
                     coordinator: is_neighbor.then(|| service.coordinator.router.local_replica()),
-                    needs_cross_region_lookup: false,
-                    priority: self.priority,
-                };
+                    waits_for_acknowledgment: !may_write,
+                    ..ReadRequest::without_locks(self.priority)
+                });
                 let response = service
                     .send_to_partition_owner(
                         owner,

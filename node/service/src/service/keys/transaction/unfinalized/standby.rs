@@ -1,24 +1,26 @@
-//! Cleans up after the transactions of an evicted node.
+//! Finishes the unstaged commits of an evicted node.
 //!
 //! Before a node commits several writes, it gives a copy of them to one neighbor, its *standby*. If the node is evicted,
 //! the owners release its locks, and the standby finishes the commit.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use sojourn_model::command::RedisKeyWrite;
 use sojourn_model::session::{Key, ReplicaId};
-use sojourn_proto::cluster::v1::{ExcludedNode, NodeFault};
+use sojourn_proto::cluster::v1::{ExcludedNode, InSyncStatus, NodeFault};
 use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner};
 
-use super::Transaction;
-use super::commit::estimate_write_bytes;
 use crate::coordinator::{Deadline, RequestPriority};
 use crate::service::keys::RedisKeyService;
 use crate::service::keys::moved_logins::MovedLogins;
 use crate::service::keys::owner_messages::{CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest};
 use crate::service::keys::record::record_version;
 use crate::service::keys::route::LAST_RESPONSE_WAIT;
+use crate::service::keys::transaction::Transaction;
+use crate::service::keys::transaction::commit::estimate_write_bytes;
 
 /// The head start of interrupted commits. They have lost their locks, and are abandoned if a key changes.
 const HANDOVER_PAUSE: Duration = Duration::from_millis(100);
@@ -26,22 +28,53 @@ const HANDOVER_PAUSE: Duration = Duration::from_millis(100);
 const RECOVERY_PAUSE: Duration = LAST_RESPONSE_WAIT.saturating_add(HANDOVER_PAUSE);
 
 /// A commit that another node has announced, and has not reported as finished.
-pub(in crate::service::keys) struct CommitCopy {
-    pub(in crate::service::keys) coordinator: ReplicaId,
-    pub(in crate::service::keys) namespace: Arc<str>,
-    pub(in crate::service::keys) record_keys: Vec<Key>,
-    pub(in crate::service::keys) commit: CommitRequest,
-    pub(in crate::service::keys) deadline: Deadline,
+struct CommitCopy {
+    coordinator: ReplicaId,
+    namespace: Arc<str>,
+    record_keys: Vec<Key>,
+    commit: CommitRequest,
+    deadline: Deadline,
+}
+
+#[derive(Default)]
+pub(in crate::service::keys) struct UnfinalizedCommits {
+    /// The commits that this node stands by for, by transaction ID.
+    copies: Mutex<BTreeMap<u64, CommitCopy>>,
+    /// The monotonic time until which multi-key commands leave their keys to interrupted commits.
+    recovery_ends_at: Mutex<Duration>,
+}
+
+impl UnfinalizedCommits {
+    pub(in crate::service::keys) fn stand_by(
+        &self,
+        coordinator: ReplicaId,
+        namespace: Arc<str>,
+        record_keys: Vec<Key>,
+        commit: CommitRequest,
+        deadline: Deadline,
+    ) {
+        self.copies.lock().insert(
+            commit.transaction_id,
+            CommitCopy { coordinator, namespace, record_keys, commit, deadline },
+        );
+    }
+
+    pub(in crate::service::keys) fn forget(&self, transaction_id: u64) {
+        self.copies.lock().remove(&transaction_id);
+    }
 }
 
 impl Transaction<'_> {
     /// Returns how long multi-key commands must still leave their keys to interrupted commits.
-    pub(super) fn remaining_recovery_pause(&self) -> Option<Duration> {
+    pub(in crate::service::keys::transaction) fn remaining_recovery_pause(&self) -> Option<Duration> {
+        if self.service.coordinator.engine.is_upgrade_finalized() {
+            return None;
+        }
         let now = self.service.monotonic_now();
         let handover_at = self.service.replication.partition_owners_and_leases(now).last_handover_at();
         let ends_at = handover_at
             .map_or(Duration::ZERO, |at| at + HANDOVER_PAUSE)
-            .max(*self.service.recovery_ends_at.lock());
+            .max(*self.service.unfinalized.recovery_ends_at.lock());
         (now < ends_at).then(|| ends_at - now)
     }
 
@@ -78,51 +111,29 @@ impl Transaction<'_> {
 }
 
 impl RedisKeyService {
-    pub(in crate::service::keys) fn spawn_eviction_watch(self: &Arc<Self>) {
-        let service = Arc::downgrade(self);
-        let mut status = self.replication.watch_in_sync_status();
-        let watch = async move {
-            let mut previous = status.borrow().clone();
-            while status.changed().await.is_ok()
-                && let Some(service) = service.upgrade()
-            {
-                let current = status.borrow_and_update().clone();
-                let members = &current.member_replica_ids;
-                let has_just_failed = |node: &ExcludedNode| {
-                    previous.member_replica_ids.contains(&node.replica_id)
-                        && node.fault() != NodeFault::Stopped
-                };
-                // An eviction is counted only once the new set serves.
-                if current.evictions_total > previous.evictions_total
-                    || current.excluded.iter().any(has_just_failed)
-                {
-                    *service.recovery_ends_at.lock() = service.monotonic_now() + RECOVERY_PAUSE;
-                }
-                service.clean_up_after(|node| !members.contains(&node.0.into()));
-                previous = current;
-            }
-        };
-        self.coordinator.env.spawn.spawn_worker_until(
-            "keys.evictions",
-            &self.coordinator.shutdown_token,
-            watch,
-        );
-    }
-
     pub(in crate::service::keys) fn remove_expired_commit_copies(&self) {
-        self.commit_copies
+        self.unfinalized
+            .copies
             .lock()
             .retain(|_, copy| !copy.deadline.remaining(&*self.coordinator.env.clock).is_zero());
     }
 
-    fn clean_up_after(self: &Arc<Self>, is_evicted: impl Fn(ReplicaId) -> bool) {
-        self.key_locks.release_evicted(&is_evicted);
-        if is_evicted(self.coordinator.router.local_replica()) {
-            // This node may miss a `SCRIPT FLUSH`, and must not bring the scripts back.
-            self.flush_local_scripts();
+    pub(in crate::service::keys) fn take_over_unfinalized_commits(
+        self: &Arc<Self>,
+        previous: &InSyncStatus,
+        current: &InSyncStatus,
+    ) {
+        let has_just_failed = |node: &ExcludedNode| {
+            previous.member_replica_ids.contains(&node.replica_id) && node.fault() != NodeFault::Stopped
+        };
+        // An eviction is counted only once the new set serves.
+        if current.evictions_total > previous.evictions_total || current.excluded.iter().any(has_just_failed)
+        {
+            *self.unfinalized.recovery_ends_at.lock() = self.monotonic_now() + RECOVERY_PAUSE;
         }
+        let is_evicted = |node: ReplicaId| !current.member_replica_ids.contains(&node.0.into());
         self.remove_expired_commit_copies();
-        let mut copies = self.commit_copies.lock();
+        let mut copies = self.unfinalized.copies.lock();
         let (orphans, others) =
             std::mem::take(&mut *copies).into_iter().partition(|(_, copy)| is_evicted(copy.coordinator));
         *copies = others;

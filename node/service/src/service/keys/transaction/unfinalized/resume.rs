@@ -12,17 +12,16 @@ use sojourn_model::session::view::SessionFieldView;
 use sojourn_model::session::{Key, SessionView};
 use sojourn_replication::PartitionOwner;
 
-use super::Transaction;
-use super::commit::Part;
+use super::{Part, owner_changed_mid_write_error};
 use crate::coordinator::RequestPriority;
 use crate::service::keys::CONCURRENT_KEYS_MAX;
 use crate::service::keys::moved_logins::{self, MovedLogins};
-use crate::service::keys::owner::owner_changed_mid_write_error;
 use crate::service::keys::owner_messages::{
-    CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse, ends_key,
-    is_delete,
+    CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse, ReadRequest,
+    ends_key, is_delete,
 };
 use crate::service::keys::record::record_version;
+use crate::service::keys::transaction::Transaction;
 
 /// How often a write tries to get a lock. Its holder may be waiting for a key that this transaction has yet to delete.
 const LOCK_ATTEMPTS_MAX: usize = 10;
@@ -178,12 +177,7 @@ impl Transaction<'_> {
     /// Waits for an owner that responds. Until a failed one is replaced, replicas may have different parts of its writes.
     async fn read_at_owner(&self, key: Key) -> Result<(PartitionOwner, Bytes), Failure> {
         let service = self.service;
-        let operation = PartitionOwnerOperation::Read {
-            transaction_id: 0,
-            coordinator: None,
-            needs_cross_region_lookup: false,
-            priority: self.priority,
-        };
+        let operation = PartitionOwnerOperation::Read(ReadRequest::without_locks(self.priority));
         let request =
             PartitionOwnerRequest { namespace: self.namespace.clone(), record_keys: vec![key], operation };
         let mut attempt = 0;

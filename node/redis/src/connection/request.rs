@@ -1,0 +1,226 @@
+//! A pipelined request that owns its arguments, and the three ways to run it: an attempt on this node, an attempt at
+//! its key's owner, and a transaction.
+
+use bytes::Bytes;
+use sojourn_model::command::RedisKeyWrite;
+use sojourn_model::session::Key;
+use sojourn_service::internal::{BlockCounts, ForwardedCommand};
+use sojourn_service::service::RequestPermit;
+use sojourn_service::service::keys::{
+    AttemptError, KeyRequestContext, RedisFastPathContext, RedisKeyAccessMode, RedisKeyView,
+    RedisSlowPathReason, UnacknowledgedWrites,
+};
+
+use super::key_commands::KeyCommandInvocation;
+use crate::client::{ClientContext, WatchedKeyVersions};
+use crate::commands::{AtomicBlock, Command, KeyBlock, KeyCommand, args_as_byte_slices, requests_delete};
+use crate::error::CommandResult;
+use crate::forwarded::FORWARDED_COMMAND_BYTES_MAX;
+use crate::keyspace::{Transaction, WritePlanner};
+use crate::protocol::{ProtocolVersion, Reply};
+use crate::sharded_command::ShardedCommand;
+
+/// The memory that a running command needs for each argument, even an empty one, in its lists of arguments,
+/// names and keys.
+const ARGUMENT_OVERHEAD_BYTES: usize = 128;
+
+/// Why an attempt has not finished. `None` means that the request needs a transaction on any node.
+pub(super) type Wait = Option<RedisSlowPathReason>;
+
+/// Where an attempt puts its encoded reply, and the writes that the reply must wait for.
+type Destination<'a> = (&'a mut Vec<u8>, &'a mut UnacknowledgedWrites);
+
+pub(super) enum OwnedRequest {
+    Command { command: Command, key_command: &'static KeyCommand, parts: Vec<Bytes> },
+    Block(KeyBlock),
+}
+
+impl From<KeyCommandInvocation<'_>> for OwnedRequest {
+    fn from(KeyCommandInvocation { command, key_command, args }: KeyCommandInvocation<'_>) -> Self {
+        let mut buffer = Bytes::from(args.concat());
+        let parts = args.iter().map(|part| buffer.split_to(part.len())).collect();
+        Self::Command { command, key_command, parts }
+    }
+}
+
+/// Tries to finish a request on one key without waiting. An attempt that fails has changed nothing.
+#[inline]
+pub(super) fn attempt_on_key(
+    client: &ClientContext,
+    version: ProtocolVersion,
+    (batch, permit): (&mut RedisFastPathContext<'_>, &RequestPermit<'_>),
+    (key, access): (Key, RedisKeyAccessMode),
+    (output, unacknowledged): Destination<'_>,
+    run: impl FnOnce(
+        (&mut RedisKeyView<'_>, &KeyRequestContext<'_>),
+        &mut WritePlanner<'_>,
+        &mut Vec<u8>,
+    ) -> Option<RedisKeyWrite>,
+) -> Result<(), Wait> {
+    let reply_start = output.len();
+    let mut planner = client.new_write_planner();
+    let attempted = batch.attempt_request(permit, key, access, unacknowledged, |key_view, context| {
+        run((key_view, context), &mut planner, output)
+    });
+    if attempted.is_err() || planner.needs_transaction {
+        output.truncate(reply_start);
+    }
+    match attempted {
+        Ok(()) if planner.needs_transaction => return Err(None),
+        Ok(()) => client.apply_commit_effects(planner.commit_effects),
+        Err(AttemptError::Failed(failure)) => Reply::from(failure).encode(version, output),
+        Err(AttemptError::MustWait(wait)) => return Err(Some(wait)),
+    }
+    Ok(())
+}
+
+impl OwnedRequest {
+    pub(super) fn may_write(&self) -> bool {
+        match self {
+            Self::Command { key_command, .. } => key_command.access.may_write,
+            Self::Block(_) => true,
+        }
+    }
+
+    pub(super) fn key_name(&self) -> &[u8] {
+        match self {
+            Self::Command { parts, .. } => &parts[1],
+            Self::Block(block) => &block.key_name,
+        }
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        match self {
+            Self::Command { parts, .. } => {
+                parts.iter().map(|part| part.len() + ARGUMENT_OVERHEAD_BYTES).sum()
+            }
+            Self::Block(block) => block.argument_bytes(),
+        }
+    }
+
+    /// Like [`attempt_on_key`], and counts the request if it has finished.
+    pub(super) fn attempt(
+        &self,
+        client: &ClientContext,
+        version: ProtocolVersion,
+        (batch, permit): (&mut RedisFastPathContext<'_>, &RequestPermit<'_>),
+        key: Key,
+        (output, unacknowledged): Destination<'_>,
+    ) -> Result<(), Wait> {
+        let reply_start = output.len();
+        let mut counts = BlockCounts::default();
+        let guards = (batch, permit);
+        let destination = (&mut *output, unacknowledged);
+        match self {
+            Self::Command { command, key_command, parts } => {
+                let args = args_as_byte_slices(parts);
+                let target = (key, key_command.access_for(*command, &args));
+                attempt_on_key(client, version, guards, target, destination, |state, planner, output| {
+                    key_command.run_on_key(&args, state, planner, version, output)
+                })
+            }
+            Self::Block(block) => attempt_on_key(
+                client,
+                version,
+                guards,
+                (key, block.access),
+                destination,
+                |state, planner, output| {
+                    block.run_on_key(
+                        (&client.server_state.env.clock, &mut counts),
+                        state,
+                        planner,
+                        version,
+                        output,
+                    )
+                },
+            ),
+        }?;
+        let reply = &output[reply_start..];
+        self.count(client, permit, reply, (!Reply::is_encoded_error(reply)).then_some(counts));
+        Ok(())
+    }
+
+    pub(super) fn may_be_forwarded(&self, client: &ClientContext) -> bool {
+        let Self::Command { command, parts, .. } = self else { return true };
+        // Only a transaction can finish a delete whose owner fails, and it may be a logout.
+        self.memory_bytes() <= FORWARDED_COMMAND_BYTES_MAX
+            && !requests_delete(*command, parts, || client.server_state.env.clock.wall_ms())
+    }
+
+    pub(super) fn describe_for_owner(
+        &self,
+        client: &ClientContext,
+        version: ProtocolVersion,
+    ) -> ForwardedCommand {
+        match self {
+            Self::Command { parts, .. } => client.describe_for_owner(parts.clone(), version),
+            Self::Block(block) => client.describe_block_for_owner(block, version),
+        }
+    }
+
+    /// Returns the reply, and the counts of a block that has run.
+    pub(super) async fn run_transaction(
+        &self,
+        client: &ClientContext,
+        permit: &RequestPermit<'_>,
+        wait: Wait,
+    ) -> (Reply, Option<BlockCounts>) {
+        match self {
+            Self::Command { command, key_command, parts } => {
+                let args = args_as_byte_slices(parts);
+                let request = KeyCommandInvocation { command: *command, key_command, args: &args };
+                let outcome = run_command(client, permit, request, wait).await;
+                (outcome.unwrap_or_else(Some).unwrap_or(Reply::Nil), None)
+            }
+            Self::Block(block) => {
+                let commands = AtomicBlock::new(&block.commands);
+                match Box::pin(client.run_block(permit, &commands, &WatchedKeyVersions::new())).await {
+                    Ok(replies) => {
+                        let (reply, counts) = block.combine_replies(replies.unwrap_or_default());
+                        (reply, Some(counts))
+                    }
+                    Err(error) => (error, None),
+                }
+            }
+        }
+    }
+
+    /// Updates the command statistics, and charges the rate limit for the commands that scripts have called.
+    pub(super) fn count(
+        &self,
+        client: &ClientContext,
+        permit: &RequestPermit<'_>,
+        reply: &[u8],
+        counts: Option<BlockCounts>,
+    ) {
+        let mut tally = client.server_state.key_service.counters().redis().start_command_count_batch();
+        let (Self::Command { command, .. } | Self::Block(KeyBlock { command, .. })) = self;
+        tally.record_call(command.table_index, Reply::is_encoded_error(reply));
+        let (Self::Block(block), Some(counts)) = (self, counts) else { return };
+        for (index, (command, _)) in block.commands.iter().enumerate().filter(|_| block.is_multi()) {
+            tally.record_call(command.table_index, counts.failed_commands >> index & 1 == 1);
+        }
+        // The permit has already counted one command.
+        permit.caller().charge_rate_limit(counts.script_commands.saturating_sub(1).into());
+    }
+}
+
+async fn run_command(
+    client: &ClientContext,
+    permit: &RequestPermit<'_>,
+    KeyCommandInvocation { command, key_command, args }: KeyCommandInvocation<'_>,
+    wait: Wait,
+) -> CommandResult<Option<Reply>> {
+    if key_command.may_use_shards(command, args)
+        && let Some(reply) = Box::pin(ShardedCommand::try_run(client, permit, key_command, args)).await?
+    {
+        return Ok(Some(reply));
+    }
+    let names: Vec<Bytes> = key_command.key_names(args).map(Bytes::copy_from_slice).collect();
+    let run = |keys: &mut Transaction<'_>| {
+        Ok(key_command.run(keys, args).map_or_else(|error| error, |output| output.into_reply()))
+    };
+    let mode = (key_command.access_for(command, args), wait);
+    client.run_transaction(permit, names, mode, &WatchedKeyVersions::new(), run).await
+}

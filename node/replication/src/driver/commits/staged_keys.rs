@@ -1,0 +1,61 @@
+//! The keys whose commits this node has staged, and may not have applied yet.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::RwLock;
+use sojourn_model::session::Key;
+use tokio::sync::Notify;
+
+use crate::commit::Intent;
+
+/// A request must check a key before it reads the record. It then either precedes the commit or follows all of it.
+#[derive(Default)]
+pub struct StagedKeys {
+    /// Lets most reads skip the lock.
+    has_keys: AtomicBool,
+    intent_counts: RwLock<BTreeMap<Key, usize>>,
+    unblocked: Notify,
+}
+
+impl StagedKeys {
+    /// Returns whether requests for `key` must wait.
+    #[inline]
+    pub fn contains(&self, key: &Key) -> bool {
+        self.has_keys.load(Ordering::SeqCst)
+            && self.intent_counts.read().contains_key(key)
+            && !sojourn_model::injected_bug!(StagedKeyIsRead)
+    }
+
+    /// Returns at a moment when `key` is not staged.
+    pub async fn wait_until_unblocked(&self, key: &Key) {
+        loop {
+            let unblocked = self.unblocked.notified();
+            if !self.contains(key) {
+                return;
+            }
+            unblocked.await;
+        }
+    }
+
+    pub(super) fn block(&self, intent: &Intent) {
+        let mut counts = self.intent_counts.write();
+        intent.writes.iter().for_each(|write| *counts.entry(write.key).or_default() += 1);
+        self.has_keys.store(true, Ordering::SeqCst);
+    }
+
+    pub(super) fn unblock(&self, intent: &Intent) {
+        let mut counts = self.intent_counts.write();
+        for write in &intent.writes {
+            match counts.entry(write.key) {
+                Entry::Occupied(mut count) if *count.get() > 1 => *count.get_mut() -= 1,
+                Entry::Occupied(count) => drop(count.remove()),
+                Entry::Vacant(_) => {}
+            }
+        }
+        self.has_keys.store(!counts.is_empty(), Ordering::SeqCst);
+        drop(counts);
+        self.unblocked.notify_waiters();
+    }
+}

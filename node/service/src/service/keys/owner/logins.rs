@@ -1,0 +1,117 @@
+//! Keeps users' session lists in step with the keys that a commit writes.
+
+use bytes::Bytes;
+use sojourn_base::status::Failure;
+use sojourn_model::command::{RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite};
+use sojourn_model::session::{AuthState, Key, SessionView};
+
+use crate::coordinator::{Deadline, DisplacedSessions};
+use crate::service::keys::RedisKeyService;
+use crate::service::keys::ended_logins::EndedLogin;
+use crate::service::keys::moved_logins::MovedLogin;
+
+/// The changes to other records that follow a commit.
+#[derive(Default)]
+pub(super) struct LoginFollowUps {
+    pub(super) ended: Vec<EndedLogin>,
+    pub(super) displaced: Vec<DisplacedSessions>,
+}
+
+impl LoginFollowUps {
+    pub(super) fn is_empty(&self) -> bool {
+        self.ended.is_empty() && self.displaced.is_empty()
+    }
+}
+
+impl RedisKeyService {
+    pub(super) async fn follow_up_logins(&self, namespace: &str, logins: LoginFollowUps, deadline: Deadline) {
+        if !logins.ended.is_empty() {
+            self.record_ended_logins(namespace, logins.ended, deadline).await;
+        }
+        for sessions in logins.displaced {
+            Box::pin(self.coordinator.evict_displaced_sessions(sessions, deadline)).await;
+        }
+    }
+
+    /// If a Redis key stores a logged-in user's session, adds the key to that user's session list, or renews
+    /// its entry. Call this before applying `write`, so that a crash cannot leave a valid session unlisted.
+    ///
+    /// If `write` ends the previous login, returns that login. The caller removes its list entry after the
+    /// write, and evicts the displaced sessions.
+    pub(super) async fn update_session_list_before_write(
+        &self,
+        namespace: &str,
+        key: Key,
+        record: &Bytes,
+        write: &mut RedisKeyWrite,
+        moved: Option<&MovedLogin>,
+        deadline: Deadline,
+    ) -> Result<(Option<AuthState>, Option<DisplacedSessions>), Failure> {
+        let coordinator = &self.coordinator;
+        let view = (!record.is_empty())
+            .then(|| SessionView::open(record, &coordinator.decode_limits))
+            .transpose()?;
+        let previous_login = view.clone().map(SessionView::into_auth_state).transpose()?.flatten();
+        // This login stays unlisted, and has seen no logouts, so they end it.
+        if self.is_logged_out_late_login(write, view.as_ref()).await? {
+            return Ok((previous_login, None));
+        }
+        let deadline_ms = match (&write.action, &view) {
+            (RedisKeyAction::CreateOrReplace(birth), _) => {
+                write.now_ms.saturating_add(birth.absolute_timeout_ms)
+            }
+            (_, view) => view.as_ref().map_or(0, SessionView::absolute_deadline_ms),
+        };
+        match (&mut write.changes.set_auth, &write.action, &view, previous_login) {
+            (Some(auth), _, _, previous_login) => {
+                let same_login = previous_login
+                    .as_ref()
+                    .filter(|previous_login| previous_login.principal == auth.principal);
+                let mut displaced = None;
+                match (same_login, &write.action) {
+                    // Compaction continues the same login. Keep it unchanged, so that global logouts that it
+                    // has not seen still revoke it.
+                    (Some(same_login), RedisKeyAction::CreateOrReplace(birth))
+                        if birth.creation_cause == RedisKeyCreationCause::Compaction =>
+                    {
+                        auth.clone_from(same_login);
+                    }
+                    _ => {
+                        if let Some(moved) = moved {
+                            // Free the previous key's place first, so that the session limit evicts no other session.
+                            let remove = coordinator.remove_key_from_session_list(
+                                namespace,
+                                moved.previous_key,
+                                auth,
+                                deadline,
+                            );
+                            Box::pin(remove).await;
+                        }
+                        let add = coordinator.add_redis_key_to_user_sessions(
+                            namespace,
+                            key,
+                            deadline_ms,
+                            auth,
+                            deadline,
+                        );
+                        displaced = Box::pin(add).await?;
+                        if let Some(moved) = moved {
+                            auth.epoch_seen.clone_from(&moved.seen_logouts);
+                        }
+                    }
+                }
+                Ok((
+                    previous_login.filter(|previous_login| previous_login.principal != auth.principal),
+                    displaced,
+                ))
+            }
+            (None, RedisKeyAction::Update, Some(view), Some(previous_login)) => {
+                let principal = &previous_login.principal;
+                Box::pin(coordinator.keep_redis_key_in_user_session_list(key, view, principal, deadline))
+                    .await?;
+                Ok((None, None))
+            }
+            (None, _, _, previous_login) => Ok((previous_login, None)),
+        }
+    }
+}
