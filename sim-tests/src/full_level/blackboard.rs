@@ -153,6 +153,7 @@ pub(super) struct RunProgress {
     /// The number of regions whose Redis clients have read every key at the end of the run, so that the
     /// regions' values can be compared.
     pub(super) regions_done_with_final_redis_reads: usize,
+    pub(super) has_synced_redis_database: bool,
     pub(super) redis_request_count: usize,
     pub(super) redis_connection_count: usize,
     pub(super) admission_request_count: usize,

@@ -33,6 +33,7 @@ pub(super) fn run_all_phases(world: &mut SimulatedWorld) -> Result<(), Simulatio
         nodes.iter().all(|node| node.state() == NodeState::Up)
             && state.active_member_count == nodes.len()
             && state.connected_client_count == expected_clients
+            && state.has_synced_redis_database == has_redis_workload(&world.plan)
             && state.connected_feed_client_count == world.plan.shape.regions.len()
     })?;
     if !has_started {

@@ -6,10 +6,10 @@ use super::Invariant;
 use crate::internal::plan::redis::{KeyKind, WorkloadCommand};
 use crate::internal::record::{RedisReply, RunEvent};
 use crate::oracle::Oracle;
-use crate::oracle::redis::{KeyHistory, ObservedValue, RedisOperation};
+use crate::oracle::redis::{KeyHistory, ObservedValue, RedisOperation, ValueSeenInRedisReply};
 
 /// Checks that Redis commands are atomic: counters are exact, no two commands replace the same version of a
-/// key, and no client sees half of a two-key transaction.
+/// key, and no client sees half of a transaction or a rename.
 pub(crate) struct RedisAtomicityInvariant;
 
 impl Invariant for RedisAtomicityInvariant {
@@ -27,8 +27,11 @@ impl Invariant for RedisAtomicityInvariant {
             _ if history.key.sole_writer_region.is_none() => Ok(()),
             KeyKind::Counter => check_counter_is_exact(history),
             KeyKind::AtomicKeyPair => {
-                check_no_lost_updates(history).and_then(|()| check_key_pair_writes_are_atomic(history))
+                check_no_lost_updates(history)?;
+                check_key_pair_writes_are_atomic(history)?;
+                check_seen_transactions_stay(history)
             }
+            KeyKind::RenamedKey => check_key_has_one_name(history),
             _ => check_no_lost_updates(history),
         })
     }
@@ -58,25 +61,69 @@ fn check_no_lost_updates(history: &KeyHistory<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Fails if a read returned different values for two keys that are always written together with the same
-/// value. A difference is allowed only if the write failed, or if a fault exempted the region from
-/// guaranteeing atomicity.
+/// Returns whether `reader` must see all or nothing of `write`, even if that has failed. Other regions receive a
+/// transaction key by key, so they must have all of it only in the end.
+fn must_be_atomic(history: &KeyHistory<'_>, write: &RedisOperation, reader: &RedisOperation) -> bool {
+    let region = write.request.region_index;
+    (reader.request.region_index == region || reader.is_end_of_run_read)
+        && history.cluster_health.must_match_standalone_redis_during(
+            (history.key.kind, region),
+            write.sent_at.at_us.min(reader.sent_at.at_us),
+            reader.acknowledged_at.at_us,
+        )
+}
+
+fn writer_of<'a>(
+    history: &KeyHistory<'a>,
+    observation: &ValueSeenInRedisReply<'_>,
+) -> Option<&'a RedisOperation> {
+    let ObservedValue::Exactly(id) = observation.observed_value else { return None };
+    history.operation_by_request_id(id?)
+}
+
+/// Fails if one reply has different values for two keys that are always written together with the same value.
 fn check_key_pair_writes_are_atomic(history: &KeyHistory<'_>) -> Result<(), String> {
-    // Each operation on a pair contributes two consecutive observations, one per key.
-    for pair in history.observations.chunks_exact(2) {
-        let reader = pair[0].operation;
-        let must_be_atomic = |seen: ObservedValue| match seen {
-            ObservedValue::Exactly(Some(id)) => history.operation_by_request_id(id).is_some_and(|write| {
-                write.is_acknowledged()
-                    && history.cluster_health.must_both_ops_match_standalone_redis(write, reader)
-            }),
-            _ => true,
-        };
-        if pair[0].observed_value != pair[1].observed_value
-            && must_be_atomic(pair[0].observed_value)
-            && must_be_atomic(pair[1].observed_value)
+    for reply in history.observations.chunk_by(|a, b| a.operation.request.id == b.operation.request.id) {
+        let [first, second] = reply else { continue };
+        let reader = first.operation;
+        let mut writers = reply.iter().filter_map(|observation| writer_of(history, observation));
+        if first.observed_value != second.observed_value
+            && writers.all(|it| must_be_atomic(history, it, reader))
         {
             return Err(format!("{reader} saw only one of two keys that were written atomically"));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a client has seen a transaction, and a later reply shows either key as it was before.
+fn check_seen_transactions_stay(history: &KeyHistory<'_>) -> Result<(), String> {
+    for earlier in &history.observations {
+        let Some(write) = writer_of(history, earlier) else { continue };
+        for later in
+            history.observations.iter().filter(|it| earlier.operation.acknowledged_at < it.operation.sent_at)
+        {
+            let reader = later.operation;
+            let previous = writer_of(history, later);
+            if previous.is_none_or(|previous| previous.precedes(write))
+                && must_be_atomic(history, previous.unwrap_or(write), reader)
+            {
+                return Err(format!("{} saw {write}, but {reader} did not", earlier.operation));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a key that is only renamed has both of its names, or neither.
+fn check_key_has_one_name(history: &KeyHistory<'_>) -> Result<(), String> {
+    let is_creation = |operation: &&&RedisOperation| operation.request.command == WorkloadCommand::Set(None);
+    let Some(creation) = history.operations.iter().find(is_creation) else { return Ok(()) };
+    for reader in history.operations.iter().filter(|reader| must_be_atomic(history, creation, reader)) {
+        let RedisReply::Array(values) = &reader.reply else { continue };
+        let name_count = values.iter().filter(|value| **value != RedisReply::Nil).count();
+        if name_count > 1 || name_count == 0 && creation.precedes(reader) {
+            return Err(format!("{reader} found a renamed key under {name_count} names"));
         }
     }
     Ok(())
@@ -108,7 +155,7 @@ fn check_counter_is_exact(history: &KeyHistory<'_>) -> Result<(), String> {
             let is_repeated = !operation.is_read() && count == earlier_count;
             if (is_lost || is_repeated)
                 && history.cluster_health.must_match_standalone_redis_during(
-                    increment.request.region_index,
+                    (history.key.kind, increment.request.region_index),
                     from_us,
                     until_us,
                 )

@@ -50,12 +50,13 @@ impl Invariant for RedisRegionIndependenceInvariant {
 }
 
 /// Returns the first request ID of each pipeline with a read that may query other regions. Replies are sent in
-/// order, so such a read may delay its whole pipeline.
+/// order, so such a read may delay its whole pipeline. So may a write after a flush, which waits for the fastest clock.
 pub(super) fn pipelines_that_may_query_other_regions(oracle: &Oracle) -> Result<BTreeSet<usize>, String> {
     let mut may_wait = BTreeSet::new();
     oracle.check_redis_keys(|history| {
         let remote = history.operations.iter().filter(|read| {
-            may_query_other_regions(read) && !must_region_have_key_or_tombstone(history, read)
+            history.key.kind == KeyKind::FlushedText
+                || may_query_other_regions(read) && !must_region_have_key_or_tombstone(history, read)
         });
         may_wait.extend(remote.map(|read| read.request.pipeline_first_request_id));
         Ok(())
@@ -73,12 +74,12 @@ fn may_query_other_regions(operation: &RedisOperation) -> bool {
 /// need to query other regions. Only deleted Express and PHP sessions are guaranteed to leave a tombstone.
 fn must_region_have_key_or_tombstone(history: &KeyHistory<'_>, read: &RedisOperation) -> bool {
     let is_session = matches!(history.key.kind, KeyKind::ExpressSession | KeyKind::PhpSession);
-    let may_be_gone = history.key.kind == KeyKind::Set
-        || history.key.kind == KeyKind::Hash
-        || history
-            .operations
-            .iter()
-            .any(|other| (other.is_delete() || other.has_ttl()) && !read.precedes(other));
+    let may_be_gone =
+        matches!(history.key.kind, KeyKind::Set | KeyKind::Hash | KeyKind::SortedSet | KeyKind::RenamedKey)
+            || history
+                .operations
+                .iter()
+                .any(|other| (other.is_delete() || other.has_ttl()) && !read.precedes(other));
     let creates = |write: &RedisOperation| {
         !write.is_delete()
             && (history.certainly_overwrites_element(write, 0)

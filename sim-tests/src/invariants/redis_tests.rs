@@ -399,7 +399,7 @@ fn counter_must_be_exact() {
 }
 
 #[test]
-fn transfer_must_be_atomic_unless_it_failed() {
+fn transfer_must_be_atomic_even_if_it_failed() {
     let pair = || HistoryBuilder::new(KeyKind::AtomicKeyPair);
     let half = || Array(vec![text_reply("0"), Nil]);
     let empty = || Array(vec![Nil, Nil]);
@@ -410,7 +410,14 @@ fn transfer_must_be_atomic_unless_it_failed() {
         .apply(crash_first_node)
         .execute(SetTwoKeysInScript, error_reply())
         .execute(Read, half())
-        .assert_passes();
+        .assert_violates("I30");
+    let mut polled = pair();
+    let transfer = polled.send(SetTwoKeysInScript);
+    polled.execute(WorkloadCommand::ReadOneOfTwoKeys(0), text_reply("0"));
+    polled
+        .execute(WorkloadCommand::ReadOneOfTwoKeys(1), Nil)
+        .complete(transfer, empty())
+        .assert_violates("I30");
     pair()
         .execute(WatchAndReadTwoKeys, empty())
         .execute(SetTwoKeysInTransaction, empty())
@@ -421,6 +428,20 @@ fn transfer_must_be_atomic_unless_it_failed() {
         .execute(SetTwoKeysInTransaction, empty())
         .execute(CommitTwoWatchedKeys(0), text_array_reply(&["OK", "OK"]))
         .assert_violates("I29");
+}
+
+#[test]
+fn interrupted_rename_must_leave_one_name() {
+    let renamed = |names: [RedisReply; 2]| {
+        let mut history = HistoryBuilder::new(KeyKind::RenamedKey);
+        history.set().apply(crash_first_node).execute(WorkloadCommand::Rename(0), error_reply());
+        history.execute(Read, Array(names.into()));
+        history
+    };
+    renamed([text_reply("0"), Nil]).assert_passes();
+    renamed([Nil, text_reply("0")]).assert_passes();
+    renamed([text_reply("0"), text_reply("0")]).assert_violates("I30");
+    renamed([Nil, Nil]).assert_violates("I30");
 }
 
 #[test]

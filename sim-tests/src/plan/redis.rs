@@ -20,6 +20,14 @@ pub enum KeyKind {
     /// A PHP session. A client that read the key before it was deleted cannot recreate it: its write is
     /// discarded.
     PhpSession,
+    /// A sorted set, which filler members can spread over shards.
+    SortedSet,
+    /// A string that is created once, and then renamed back and forth between two names.
+    RenamedKey,
+    /// A string in a database whose policy makes writes `SYNCED`.
+    SyncedText,
+    /// The only string of a database that is flushed.
+    FlushedText,
 }
 
 /// Identifies a key in the Redis workload.
@@ -72,6 +80,18 @@ pub enum WorkloadCommand {
     /// Completes an optimistic transaction by overwriting both watched keys in one `MULTI` block. The `usize`
     /// is the ID of the [`WorkloadCommand::WatchAndReadTwoKeys`] request that started the transaction.
     CommitTwoWatchedKeys(usize),
+    /// Reads the first (0) or the second (1) of two keys that must always be equal.
+    ReadOneOfTwoKeys(u8),
+    /// Renames a key from its first (0) or second (1) name to the other one.
+    Rename(u8),
+    /// Sets a session's TTL to the one that it was saved with.
+    RefreshTtl,
+    /// Adds so many members to a sorted set that further ones go to shards.
+    AddFillerMembers,
+    /// `FLUSHDB`.
+    FlushDatabase,
+    /// `FLUSHALL`.
+    FlushAll,
 }
 
 /// The work that a Redis client performs on one connection.
@@ -86,6 +106,10 @@ pub enum RedisClientTask {
     SetTwoKeysWithWatch(WorkloadKey),
     /// Simulates a web request, which reads a session and saves it after the given number of milliseconds.
     WebRequest(WorkloadKey, u64),
+    /// Reads two related keys in turn, and waits for each reply.
+    PollTwoKeys(WorkloadKey),
+    /// A pipeline that runs after all regions have read all keys, because it destroys them.
+    AfterFinalReads(Vec<(WorkloadKey, WorkloadCommand)>),
 }
 
 /// A client task together with its start time and target node.

@@ -151,6 +151,7 @@ pub(crate) fn describe_event(run_event: &RunEvent, plan: &Plan, names: &ClusterN
         RunEvent::IllegitimateNodeAccepted { node: id } => {
             format!("{} should have been fenced, but was admitted or served a request", node(id))
         }
+        RunEvent::AdministratorGotResponse { rpc } => format!("an operator has sent {rpc}"),
         RunEvent::EndedEarlyWithDeferredWrites => {
             "writes with future timestamps are deferred, so the run ends early".to_owned()
         }

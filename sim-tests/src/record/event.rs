@@ -468,6 +468,11 @@ pub enum RunEvent {
     },
     /// A request of the admission workload was sent, or has completed.
     Admission(AdmissionEvent),
+    /// A node has responded to an administrative request.
+    AdministratorGotResponse {
+        /// The package and the method, such as `access.SetGrants`.
+        rpc: &'static str,
+    },
 }
 
 /// A violation of an invariant.

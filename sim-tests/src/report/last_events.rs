@@ -95,6 +95,7 @@ fn event_category(event: &RunEvent) -> &'static str {
         RunEvent::WriteTimestamped { .. } => "timestamp",
         RunEvent::InvalidEntryRejected { .. } | RunEvent::InvalidEntryPropagated { .. } => "poison",
         RunEvent::IllegitimateNodeAccepted { .. } => "fencing",
+        RunEvent::AdministratorGotResponse { .. } => "operator",
         RunEvent::EndedEarlyWithDeferredWrites => "deferred",
         RunEvent::ViolationDetected { .. } => "violation",
     }

@@ -31,6 +31,7 @@ mod reads_behind_a_repair;
 mod reads_during_a_transfer;
 mod reads_of_all;
 mod redis_bad_node;
+mod redis_commits;
 mod redis_failover;
 mod redis_long_freeze;
 mod redis_membership;
@@ -163,6 +164,8 @@ pub const GENERATED_SCENARIOS: &[Scenario] = &[
     redis_bad_node::BLOCKED_FIRST_NODE,
     regional_stress::STALLED_REGION,
     regional_stress::ALL_DISKS_FAIL,
+    redis_commits::LATE_COMMITS,
+    redis_commits::MAJORITY_CRASH,
 ];
 
 /// Iterates over all scenarios: first the generated ones, then the regression tests.

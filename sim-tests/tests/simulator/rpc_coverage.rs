@@ -1,23 +1,47 @@
-//! Checks that random plans send every session, directory and token RPC, and that each one succeeds.
+//! Checks that random plans send every RPC of an application, and every other RPC that changes the cluster.
 
 use std::collections::BTreeSet;
 
 use prost::Message;
 use sojourn_sim::internal::coverage::AdmissionCoverage;
-use sojourn_sim::internal::plan::{Action, LoginRpc, Query, SimulationDetailLevel, generate_simulation_plan};
+use sojourn_sim::internal::plan::{
+    Action, FaultClass, LoginRpc, Query, SimulationDetailLevel, generate_simulation_plan,
+};
 use sojourn_sim::internal::record::{RequestResult, RunEvent};
 use sojourn_sim::internal::run;
 
 const PACKAGES: [&str; 3] = ["session", "directory", "token"];
+/// Only nodes send these, in every run.
+const PEER_PACKAGES: [&str; 2] = ["membership", "replication"];
+/// The other RPCs that change no data. `SetLogFilter` changes only the logging of a process, which simulated nodes lack.
+const READ_ONLY_RPCS: [&str; 15] = [
+    "access.ListApiKeys",
+    "access.ListGrants",
+    "access.ListRedisRules",
+    "access.ExportAccessRules",
+    "cluster.GetStatus",
+    "cluster.ListMembers",
+    "cluster.GetLayout",
+    "cluster.WatchLayout",
+    "cluster.PlanNodeChange",
+    "cluster.SetLogFilter",
+    "export.Export",
+    "export.ListNamespaces",
+    "export.GetBackupInfo",
+    "feed.Watch",
+    "feed.Explain",
+];
 const RUNS_MAX: usize = 5;
 
-fn declared_rpcs() -> BTreeSet<String> {
+fn declared_rpcs(includes_package: impl Fn(&str) -> bool) -> BTreeSet<String> {
     let files = prost_types::FileDescriptorSet::decode(sojourn_proto::FILE_DESCRIPTOR_SET).unwrap().file;
     let mut rpcs = BTreeSet::new();
-    for package in PACKAGES {
-        let files = files.iter().filter(|file| file.package() == format!("sojourn.{package}.v1"));
-        let methods = files.flat_map(|file| &file.service).flat_map(|service| &service.method);
-        rpcs.extend(methods.map(|method| format!("{package}.{}", method.name())));
+    for file in &files {
+        let package = file.package().strip_prefix("sojourn.").and_then(|name| name.strip_suffix(".v1"));
+        if let Some(package) = package.filter(|package| includes_package(package)) {
+            let methods = file.service.iter().flat_map(|service| &service.method);
+            rpcs.extend(methods.map(|method| format!("{package}.{}", method.name())));
+        }
     }
     rpcs
 }
@@ -63,7 +87,7 @@ fn rpcs_of(action: Action) -> &'static [&'static str] {
 
 #[test]
 fn every_rpc_succeeds_in_a_random_plan() {
-    let mut missing = declared_rpcs();
+    let mut missing = declared_rpcs(|package| PACKAGES.contains(&package));
     let mut plans: Vec<_> =
         (0..40).map(|seed| generate_simulation_plan(seed, SimulationDetailLevel::FullStack)).collect();
     for _ in 0..RUNS_MAX {
@@ -95,4 +119,27 @@ fn every_rpc_succeeds_in_a_random_plan() {
         }
     }
     panic!("these RPCs were never generated, or never succeeded: {missing:?}");
+}
+
+#[test]
+fn every_administrative_change_gets_a_response_in_a_random_plan() {
+    let mut missing =
+        declared_rpcs(|package| !PACKAGES.contains(&package) && !PEER_PACKAGES.contains(&package));
+    assert!(READ_ONLY_RPCS.iter().all(|rpc| missing.remove(*rpc)));
+    let plans = || (0..200).map(|seed| generate_simulation_plan(seed, SimulationDetailLevel::FullStack));
+    // The seed selects the operator's requests. Those of the second plan include a restore.
+    let restoring = plans().find(|plan| {
+        plan.seed % 4 == 3 && plan.faults.iter().any(|planned| planned.fault.class() == FaultClass::Restore)
+    });
+    for mut plan in [plans().nth(1).unwrap(), restoring.unwrap()] {
+        plan.faults.retain(|planned| planned.fault.class() == FaultClass::Restore);
+        let outcome = run(&plan, true).unwrap();
+        assert_eq!(outcome.violation, None, "seed {}", plan.seed);
+        for (_, event) in outcome.timeline {
+            if let RunEvent::AdministratorGotResponse { rpc } = event {
+                missing.remove(rpc);
+            }
+        }
+    }
+    assert_eq!(missing, BTreeSet::new());
 }

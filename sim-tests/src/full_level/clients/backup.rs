@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::ClientContext;
 use crate::full_level::blackboard::BackupStep;
 use crate::full_level::content::NAMESPACE;
+use crate::internal::record::RunEvent;
 
 /// The random seed of the backup client. It differs from the seeds of all other clients.
 const BACKUP_CLIENT_SEED: u64 = 0xbac4 << 40;
@@ -35,8 +36,10 @@ pub(super) async fn run_backup_and_restore_client(context: ClientContext) {
         let restore = async {
             for chunk in chunks {
                 let record_count = chunk.records.len();
-                last_restore_record_count +=
-                    client.import(NAMESPACE, chunk).await.map_or(0, |_| record_count);
+                if client.import(NAMESPACE, chunk).await.is_ok() {
+                    last_restore_record_count += record_count;
+                    context.recorder.record(RunEvent::AdministratorGotResponse { rpc: "export.Import" });
+                }
             }
         };
         let _ = tokio::time::timeout(EXPORT_OR_IMPORT_TIMEOUT, restore).await;

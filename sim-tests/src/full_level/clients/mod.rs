@@ -1,5 +1,6 @@
 //! The simulated clients, which run as tasks on one host per region.
 
+mod administrator;
 mod admission;
 mod availability;
 mod backup;
@@ -102,6 +103,9 @@ impl ClientContext {
         if self.plan.seed % shape.regions.len() as u64 == self.region_index as u64 {
             tokio::spawn(state_table::run_state_table(self.clone()));
         }
+        if self.region_index == 0 && administrator::has_administrator(&self.plan) {
+            tokio::spawn(administrator::run_administrator(self.clone()));
+        }
         tokio::spawn(unauthorized::run_unauthorized_client(Self {
             tls: self.unauthorized_tls.clone(),
             ..self.clone()
@@ -177,6 +181,7 @@ impl SimClient {
             set_session_limit_policy(&library_client, context.plan.shape.sessions_per_principal_max).await;
             if unauthorized::is_denied_by_cluster(&context.plan) {
                 unauthorized::restrict_grants(&library_client).await;
+                context.recorder.record(RunEvent::AdministratorGotResponse { rpc: "access.SetGrants" });
             }
         }
         context.shared_state.progress.lock().connected_client_count += 1;

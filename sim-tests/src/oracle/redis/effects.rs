@@ -33,7 +33,7 @@ impl ObservedValue {
 
 fn element_indexes_for_key_kind(kind: KeyKind) -> std::ops::Range<u8> {
     match kind {
-        KeyKind::Hash | KeyKind::Set => 0..ELEMENTS_PER_HASH_OR_SET,
+        KeyKind::Hash | KeyKind::Set | KeyKind::SortedSet => 0..ELEMENTS_PER_HASH_OR_SET,
         KeyKind::AtomicKeyPair => 0..2,
         _ => 0..1,
     }
@@ -46,15 +46,20 @@ pub(super) fn elements_written_by(operation: &RedisOperation) -> Vec<(u8, RedisE
     let write_all_slots =
         |value| element_indexes_for_key_kind(operation.request.key.kind).map(|slot| (slot, value)).collect();
     match (operation.request.command, &operation.reply) {
-        (WorkloadCommand::Read | WorkloadCommand::WatchAndReadTwoKeys | WorkloadCommand::Increment, _)
+        _ if operation.is_read() => Vec::new(),
+        (
+            WorkloadCommand::Increment
+            | WorkloadCommand::Rename(_)
+            | WorkloadCommand::RefreshTtl
+            | WorkloadCommand::AddFillerMembers,
+            _,
+        )
         | (WorkloadCommand::SetIfAbsent(_) | WorkloadCommand::CommitTwoWatchedKeys(_), RedisReply::Nil)
         | (
             WorkloadCommand::ReleaseLock(_) | WorkloadCommand::RemoveFieldOrMember(_),
             RedisReply::Integer(0),
         ) => Vec::new(),
-        (WorkloadCommand::GetDel | WorkloadCommand::Delete | WorkloadCommand::ReleaseLock(_), _) => {
-            write_all_slots(None)
-        }
+        _ if operation.is_delete() => write_all_slots(None),
         (WorkloadCommand::PutFieldOrMember(slot), _) => vec![(slot, own_value)],
         (WorkloadCommand::RemoveFieldOrMember(slot), _) => vec![(slot, None)],
         _ => write_all_slots(own_value),
@@ -73,17 +78,27 @@ pub(super) fn prior_values_implied_by_reply(
     const ABSENT: ObservedValue = ObservedValue::Exactly(None);
     let kind = operation.request.key.kind;
     Some(match (operation.request.command, kind, &operation.reply) {
-        (_, KeyKind::Counter, _)
-        | (WorkloadCommand::Set(_), _, Text(_))
+        (_, KeyKind::Counter | KeyKind::RenamedKey, _)
+        | (
+            WorkloadCommand::Set(_)
+            | WorkloadCommand::PutFieldOrMember(_)
+            | WorkloadCommand::RemoveFieldOrMember(_)
+            | WorkloadCommand::AddFillerMembers
+            | WorkloadCommand::FlushDatabase
+            | WorkloadCommand::FlushAll,
+            _,
+            Text(_),
+        )
         | (WorkloadCommand::CommitTwoWatchedKeys(_), _, Nil) => Vec::new(),
         // A transaction commits only if the watched keys still have the values that were read.
         (WorkloadCommand::CommitTwoWatchedKeys(watch), _, Array(_)) => {
             prior_values_implied_by_reply(others.iter().find(|other| other.request.id == watch)?, others)?
         }
+        (WorkloadCommand::ReadOneOfTwoKeys(index), _, reply) => vec![(index, parse_observed_value(reply)?)],
         (_, KeyKind::AtomicKeyPair, Array(items)) if items.len() == 2 => {
             vec![(0, parse_observed_value(&items[0])?), (1, parse_observed_value(&items[1])?)]
         }
-        (WorkloadCommand::Read, KeyKind::Hash | KeyKind::Set, Array(items)) => {
+        (WorkloadCommand::Read, KeyKind::Hash | KeyKind::Set | KeyKind::SortedSet, Array(items)) => {
             let mut observed: Vec<_> =
                 element_indexes_for_key_kind(kind).map(|slot| (slot, ABSENT)).collect();
             for entry in items.chunks(if kind == KeyKind::Hash { 2 } else { 1 }) {
@@ -98,11 +113,15 @@ pub(super) fn prior_values_implied_by_reply(
         }
         (WorkloadCommand::SetIfAbsent(_), _, Text(_)) => vec![(0, ABSENT)],
         (WorkloadCommand::SetIfAbsent(_), _, Nil) => vec![(0, ObservedValue::PresentWithAnyValue)],
-        (WorkloadCommand::Delete, _, Integer(0)) => {
+        (WorkloadCommand::Delete | WorkloadCommand::RefreshTtl, _, Integer(0)) => {
             element_indexes_for_key_kind(kind).map(|slot| (slot, ABSENT)).collect()
         }
-        (WorkloadCommand::Delete, KeyKind::Hash | KeyKind::Set, Integer(1)) => Vec::new(),
-        (WorkloadCommand::Delete, _, Integer(1)) => vec![(0, ObservedValue::PresentWithAnyValue)],
+        (WorkloadCommand::Delete, KeyKind::Hash | KeyKind::Set | KeyKind::SortedSet, Integer(1)) => {
+            Vec::new()
+        }
+        (WorkloadCommand::Delete | WorkloadCommand::RefreshTtl, _, Integer(1)) => {
+            vec![(0, ObservedValue::PresentWithAnyValue)]
+        }
         (WorkloadCommand::PutFieldOrMember(slot), _, Integer(1))
         | (WorkloadCommand::RemoveFieldOrMember(slot), _, Integer(0)) => {
             vec![(slot, ABSENT)]

@@ -9,14 +9,18 @@ use super::impairments::{Impairment, RegionHistory};
 use super::time_span::TimeSpan;
 use crate::internal::plan::{MinorityPolicy, NodeId, SimClusterConfig};
 
-/// Returns the periods in which an exception applies to `region`.
-pub(super) fn exempt_periods(region: &RegionHistory, shape: &SimClusterConfig) -> Vec<TimeSpan> {
+/// Returns the periods in which an exception applies to `region`. `loss` is the impairment that destroys a write.
+pub(super) fn exempt_periods(
+    region: &RegionHistory,
+    shape: &SimClusterConfig,
+    loss: fn(NodeId) -> Impairment,
+) -> Vec<TimeSpan> {
     let spans =
         region.impairments.iter().map(|(_, span)| span).chain(region.members.iter().map(|(_, span)| span));
     let bounds: BTreeSet<u64> = spans.flat_map(|span| [span.from_us, span.until_us]).collect();
     let periods =
         bounds.iter().zip(bounds.iter().skip(1)).map(|(&from_us, &until_us)| TimeSpan { from_us, until_us });
-    periods.filter(|period| RegionState::new(region, shape, *period).is_exempt()).collect()
+    periods.filter(|period| RegionState::new(region, shape, *period).is_exempt(loss)).collect()
 }
 
 /// A region during a period in which its members and impairments do not change.
@@ -40,9 +44,9 @@ impl<'a> RegionState<'a> {
         }
     }
 
-    fn is_exempt(&self) -> bool {
+    fn is_exempt(&self, loss: fn(NodeId) -> Impairment) -> bool {
         self.may_have_split_brain()
-            || self.may_have_lost_every_copy()
+            || self.may_have_lost_every_copy(loss)
             || self.may_serve_without_current_replica()
     }
 
@@ -57,8 +61,8 @@ impl<'a> RegionState<'a> {
     }
 
     /// Exception 3: every node that had an acknowledged write may have crashed.
-    fn may_have_lost_every_copy(&self) -> bool {
-        let crashed = self.count(|node| self.has(Impairment::LostWrites(node)));
+    fn may_have_lost_every_copy(&self, loss: fn(NodeId) -> Impairment) -> bool {
+        let crashed = self.count(|node| self.has(loss(node)));
         let left_out = (self.impaired_count() - crashed).min(self.dispensable_count());
         crashed > 0 && crashed + left_out >= self.replica_count()
     }

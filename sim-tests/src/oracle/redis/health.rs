@@ -3,9 +3,10 @@
 use super::RedisOperation;
 use super::clocks::{ClockError, clock_errors};
 use super::exemptions::exempt_periods;
-use super::impairments::{RegionHistory, isolations};
+use super::impairments::{Impairment, RegionHistory, isolations};
 use super::time_span::TimeSpan;
 use super::timeline::{InjectedFault, Timeline};
+use crate::internal::plan::redis::KeyKind;
 use crate::internal::plan::{FaultClass, NodeId, Plan, SimClusterConfig};
 
 /// How long timestamps may still reflect a wrong clock after it is corrected, beyond the time that it was ahead.
@@ -21,6 +22,8 @@ pub(crate) struct ClusterHealthHistory {
     regions: Vec<RegionHistory>,
     /// For each region, the periods in which it is not required to behave like a single Redis server.
     exempt_periods: Vec<Vec<TimeSpan>>,
+    /// The same for keys whose writes are `SYNCED`.
+    synced_exempt_periods: Vec<Vec<TimeSpan>>,
 }
 
 impl ClusterHealthHistory {
@@ -31,8 +34,12 @@ impl ClusterHealthHistory {
         let regions: Vec<_> = (0..shape.regions.len())
             .map(|index| RegionHistory::new(plan, index, timeline, &faults, &clock_errors))
             .collect();
-        let exempt_periods = regions.iter().map(|region| exempt_periods(region, &shape)).collect();
-        Self { shape, faults, clock_errors, regions, exempt_periods }
+        let periods = |loss: fn(NodeId) -> Impairment| {
+            regions.iter().map(|region| exempt_periods(region, &shape, loss)).collect()
+        };
+        let exempt_periods = periods(Impairment::LostWrites);
+        let synced_exempt_periods = periods(Impairment::LostSyncedWrites);
+        Self { shape, faults, clock_errors, regions, exempt_periods, synced_exempt_periods }
     }
 
     pub(super) fn region_of(&self, node: NodeId) -> Option<&RegionHistory> {
@@ -48,21 +55,23 @@ impl ClusterHealthHistory {
     ) -> bool {
         a.request.region_index == b.request.region_index
             && self.must_match_standalone_redis_during(
-                a.request.region_index,
+                (a.request.key.kind, a.request.region_index),
                 a.sent_at.at_us.min(b.sent_at.at_us),
                 a.acknowledged_at.at_us.max(b.acknowledged_at.at_us),
             )
     }
 
     /// Returns whether `region` was required to give the same results as a standalone Redis server from
-    /// `from_us` to `until_us`.
+    /// `from_us` to `until_us`, for keys of one kind.
     pub(crate) fn must_match_standalone_redis_during(
         &self,
-        region: usize,
+        (kind, region): (KeyKind, usize),
         from_us: u64,
         until_us: u64,
     ) -> bool {
-        !self.exempt_periods[region].iter().any(|span| span.overlaps(from_us, until_us))
+        let periods =
+            if kind == KeyKind::SyncedText { &self.synced_exempt_periods } else { &self.exempt_periods };
+        !periods[region].iter().any(|span| span.overlaps(from_us, until_us))
     }
 
     /// Returns whether an operation's region was healthy while the operation ran. Isolation from other regions

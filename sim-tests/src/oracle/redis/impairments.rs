@@ -26,6 +26,8 @@ pub(super) enum Impairment {
     Stopped(NodeId),
     /// The node has lost writes, and may not have fetched them again.
     LostWrites(NodeId),
+    /// Those writes include some that it had synced.
+    LostSyncedWrites(NodeId),
     /// The node is slow or draining, or its clock is wrong.
     Degraded(NodeId),
     /// The node is joining or leaving, so its neighbors may not count it as a member.
@@ -38,9 +40,11 @@ impl Impairment {
     pub(super) fn affects(self, node: NodeId) -> bool {
         match self {
             Self::CutLink(a, b) | Self::ResetLink(a, b) => a == node || b == node,
-            Self::Stopped(a) | Self::LostWrites(a) | Self::Degraded(a) | Self::ChangingMembership(a) => {
-                a == node
-            }
+            Self::Stopped(a)
+            | Self::LostWrites(a)
+            | Self::LostSyncedWrites(a)
+            | Self::Degraded(a)
+            | Self::ChangingMembership(a) => a == node,
             Self::RegionWide => true,
         }
     }
@@ -158,14 +162,15 @@ impl RegionHistoryBuilder<'_> {
             ),
             // A corrupt record is repaired only once something reads it.
             RunEvent::DiskDataLost { node, loss: DiskLoss::OneRecord } => {
-                self.add(
-                    Impairment::LostWrites(node),
-                    TimeSpan { from_us: at_us, until_us: END_OF_TIME.at_us },
-                    0,
-                );
+                let span = TimeSpan { from_us: at_us, until_us: END_OF_TIME.at_us };
+                self.add(Impairment::LostWrites(node), span, 0);
+                self.add(Impairment::LostSyncedWrites(node), span, 0);
             }
-            RunEvent::DiskDataLost { node, .. } => {
+            RunEvent::DiskDataLost { node, loss } => {
                 self.add(Impairment::LostWrites(node), until_ready(node), RECOVERY_US);
+                if loss != DiskLoss::UnsyncedWrites {
+                    self.add(Impairment::LostSyncedWrites(node), until_ready(node), RECOVERY_US);
+                }
             }
             RunEvent::TimeSkipped { .. } => {
                 self.add(Impairment::RegionWide, TimeSpan { from_us: at_us, until_us: at_us }, RECOVERY_US)
@@ -223,7 +228,10 @@ impl RegionHistoryBuilder<'_> {
         });
         if let Some(until_us) = recovered_us.max() {
             self.region.impairments.push((impairment, TimeSpan { until_us, ..span }));
-            if !matches!(impairment, Impairment::LostWrites(_) | Impairment::Degraded(_)) {
+            if !matches!(
+                impairment,
+                Impairment::LostWrites(_) | Impairment::LostSyncedWrites(_) | Impairment::Degraded(_)
+            ) {
                 // A removed node never recovers, but it stops affecting the region.
                 self.region
                     .symptoms

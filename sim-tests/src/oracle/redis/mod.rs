@@ -16,7 +16,7 @@ use std::fmt;
 pub(crate) use self::effects::ObservedValue;
 pub(crate) use self::health::ClusterHealthHistory;
 use self::timeline::Timeline;
-pub(crate) use self::versions::KeyHistory;
+pub(crate) use self::versions::{KeyHistory, ValueSeenInRedisReply};
 use super::Oracle;
 use crate::internal::plan::redis::{WorkloadCommand, WorkloadKey};
 use crate::internal::record::{
@@ -57,14 +57,23 @@ impl RedisOperation {
     }
 
     pub(crate) fn is_read(&self) -> bool {
-        matches!(self.request.command, WorkloadCommand::Read | WorkloadCommand::WatchAndReadTwoKeys)
+        matches!(
+            self.request.command,
+            WorkloadCommand::Read
+                | WorkloadCommand::WatchAndReadTwoKeys
+                | WorkloadCommand::ReadOneOfTwoKeys(_)
+        )
     }
 
     /// Returns whether the command may delete its key.
     pub(crate) fn is_delete(&self) -> bool {
         matches!(
             self.request.command,
-            WorkloadCommand::Delete | WorkloadCommand::GetDel | WorkloadCommand::ReleaseLock(_)
+            WorkloadCommand::Delete
+                | WorkloadCommand::GetDel
+                | WorkloadCommand::ReleaseLock(_)
+                | WorkloadCommand::FlushDatabase
+                | WorkloadCommand::FlushAll
         )
     }
 

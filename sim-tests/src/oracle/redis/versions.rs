@@ -62,7 +62,8 @@ impl<'a> KeyHistory<'a> {
         };
         for operation in history.operations.clone() {
             // `SADD` of a member that is present need not write anything.
-            let is_noop = key.kind == KeyKind::Set && operation.reply == RedisReply::Integer(0);
+            let is_noop = matches!(key.kind, KeyKind::Set | KeyKind::SortedSet)
+                && operation.reply == RedisReply::Integer(0);
             let is_certainly_applied =
                 operation.is_acknowledged() && !is_noop && !history.may_be_discarded_as_stale(operation);
             for (element_index, value) in effects::elements_written_by(operation) {
@@ -196,7 +197,7 @@ impl<'a> KeyHistory<'a> {
         let mut holders =
             (0..self.oracle.plan().shape.regions.len()).filter(|other| *other == region || !is_local);
         self.cluster_health.must_match_standalone_redis_during(
-            region,
+            (self.key.kind, region),
             write.sent_at.at_us,
             reader.acknowledged_at.at_us,
         ) || holders.all(|holder| nodes.nodes_possibly_in_region(holder).all(retains))
@@ -210,6 +211,15 @@ impl<'a> KeyHistory<'a> {
         older: &RedisElementWrite<'_>,
         reader: &RedisOperation,
     ) -> bool {
+        // However late a release takes effect, it can delete only its own lock.
+        if let WorkloadCommand::ReleaseLock(holder) = older.operation.request.command
+            && let Some(acquisition) = self.operation_by_request_id(holder)
+            && newer.value.is_some()
+            && acquisition.precedes(newer.operation)
+            && self.cluster_health.must_both_ops_match_standalone_redis(acquisition, reader)
+        {
+            return true;
+        }
         if !older.operation.precedes(newer.operation) {
             return false;
         }

@@ -10,6 +10,7 @@ mod operations;
 mod race_actions;
 mod races;
 mod redis;
+mod redis_commits;
 mod request_mix;
 mod reservations;
 mod rng;

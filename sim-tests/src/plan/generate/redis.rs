@@ -3,6 +3,8 @@
 //! The load is light, so it is concentrated in bursts in which several nodes contend for one key. Most bursts
 //! occur near the start or end of a fault.
 
+use std::collections::BTreeSet;
+
 use super::super::redis::{
     ELEMENTS_PER_HASH_OR_SET, KeyKind, RedisClientTask, ScheduledRedisTask, WorkloadCommand, WorkloadKey,
 };
@@ -25,6 +27,9 @@ const KEY_KIND_WEIGHTS: &[(KeyKind, u64)] = &[
     (KeyKind::Counter, 3),
     (KeyKind::Lock, 2),
     (KeyKind::AtomicKeyPair, 3),
+    (KeyKind::SortedSet, 2),
+    (KeyKind::SyncedText, 1),
+    (KeyKind::FlushedText, 1),
 ];
 
 /// Generates the Redis workload of a plan, sorted by start time.
@@ -37,10 +42,13 @@ pub fn generate_redis_tasks(plan: &Plan) -> Vec<ScheduledRedisTask> {
         return Vec::new();
     }
     let mut tasks = RedisTaskGenerator::new(plan, 0).generate_background_tasks();
+    let mut fresh_keys = BTreeSet::new();
     for planned in &plan.faults {
-        tasks.extend(
-            RedisTaskGenerator::new(plan, planned.start_at_ms + 1).generate_tasks_around_fault(planned),
-        );
+        let mut generator =
+            RedisTaskGenerator { fresh_keys, ..RedisTaskGenerator::new(plan, planned.start_at_ms + 1) };
+        generator.schedule_tasks_around_fault(planned);
+        tasks.extend(generator.tasks);
+        fresh_keys = generator.fresh_keys;
     }
     tasks.extend(RedisTaskGenerator::new(plan, u64::from(u32::MAX)).generate_steady_tasks());
     tasks.retain(|scheduled| scheduled.at_ms < plan.chaos_duration_ms);
@@ -55,16 +63,18 @@ pub fn has_redis_workload(plan: &Plan) -> bool {
         && plan.scenario.as_ref().is_none_or(|name| name.starts_with(REDIS_SCENARIO_PREFIX))
 }
 
-struct RedisTaskGenerator<'a> {
+pub(super) struct RedisTaskGenerator<'a> {
     plan: &'a Plan,
-    rng: PlanRng,
+    pub(super) rng: PlanRng,
+    /// The keys that belong to one fault.
+    pub(super) fresh_keys: BTreeSet<WorkloadKey>,
     tasks: Vec<ScheduledRedisTask>,
 }
 
 impl<'a> RedisTaskGenerator<'a> {
     fn new(plan: &'a Plan, salt: u64) -> Self {
         let rng = PlanRng::new(plan.version, plan.seed ^ (salt << 32), plan.level, RngStream::RedisWorkload);
-        Self { plan, rng, tasks: Vec::new() }
+        Self { plan, rng, fresh_keys: BTreeSet::new(), tasks: Vec::new() }
     }
 
     /// Generates the Redis client tasks that are spread over the whole workload, independently of faults.
@@ -93,6 +103,15 @@ impl<'a> RedisTaskGenerator<'a> {
                 }
             }
         }
+        if self.plan.shape.redis_web_users_per_region == 0 {
+            let key = WorkloadKey {
+                kind: KeyKind::FlushedText,
+                sole_writer_region: Some(0),
+                number_within_kind: 1,
+            };
+            let commands = [WorkloadCommand::Set(None), WorkloadCommand::FlushAll, WorkloadCommand::Read];
+            self.schedule_task(0, 0, RedisClientTask::AfterFinalReads(commands.map(|it| (key, it)).into()));
+        }
         self.tasks
     }
 
@@ -110,7 +129,7 @@ impl<'a> RedisTaskGenerator<'a> {
 
     /// Generates Redis client tasks that all use one key, timed around a fault: just before it starts,
     /// shortly after it starts, and when it ends.
-    fn generate_tasks_around_fault(mut self, planned: &PlannedFault) -> Vec<ScheduledRedisTask> {
+    fn schedule_tasks_around_fault(&mut self, planned: &PlannedFault) {
         let start_ms = planned.start_at_ms;
         let end_ms = start_ms + planned.lasts_ms;
         let region_index = self.pick_region_for_fault(&planned.fault);
@@ -140,8 +159,8 @@ impl<'a> RedisTaskGenerator<'a> {
             }
             let after_ms = end_ms + self.rng.sample_log_uniform(10, 2_000);
             self.schedule_writes_then_read(after_ms, region_index, key);
+            self.schedule_interrupted_commits(planned, region_index);
         }
-        self.tasks
     }
 
     fn pick_region(&mut self) -> usize {
@@ -164,14 +183,12 @@ impl<'a> RedisTaskGenerator<'a> {
 
     fn pick_single_region_key(&mut self, at_ms: u64, region: usize) -> WorkloadKey {
         let kind = self.rng.pick_weighted(KEY_KIND_WEIGHTS).unwrap_or(KeyKind::Text);
-        WorkloadKey {
-            kind,
-            sole_writer_region: Some(region),
-            number_within_kind: at_ms / NEW_KEY_INTERVAL_MS,
-        }
+        // A flush would also delete the earlier keys of the region's database.
+        let number_within_kind = if kind == KeyKind::FlushedText { 0 } else { at_ms / NEW_KEY_INTERVAL_MS };
+        WorkloadKey { kind, sole_writer_region: Some(region), number_within_kind }
     }
 
-    fn schedule_task(&mut self, at_ms: u64, region_index: usize, task: RedisClientTask) {
+    pub(super) fn schedule_task(&mut self, at_ms: u64, region_index: usize, task: RedisClientTask) {
         // 60 is a multiple of every region size, so each node is equally likely to be selected.
         let target_node_index = self.rng.sample_uniform(0, 59) as usize;
         self.tasks.push(ScheduledRedisTask { at_ms, region_index, target_node_index, task });
@@ -179,6 +196,14 @@ impl<'a> RedisTaskGenerator<'a> {
 
     fn schedule_writes_then_read(&mut self, at_ms: u64, region: usize, key: WorkloadKey) {
         let writers = if key.sole_writer_region.is_some() { 2 } else { 1 };
+        match key.kind {
+            KeyKind::AtomicKeyPair => self.schedule_task(at_ms, region, RedisClientTask::PollTwoKeys(key)),
+            KeyKind::SortedSet if self.rng.gen_bool_with_percent_chance(70) => {
+                let fill = RedisClientTask::Pipeline(vec![(key, WorkloadCommand::AddFillerMembers)]);
+                self.schedule_task(at_ms.saturating_sub(60), region, fill);
+            }
+            _ => {}
+        }
         for _ in 0..writers {
             let start_ms = at_ms + self.rng.sample_uniform(0, WRITER_START_JITTER_MS_MAX);
             let task = self.pick_task(key);
@@ -196,7 +221,7 @@ impl<'a> RedisTaskGenerator<'a> {
             }
             _ => {
                 let mut commands = vec![(key, self.pick_write_command(key))];
-                if self.rng.gen_bool_with_percent_chance(30) {
+                if key.kind != KeyKind::FlushedText && self.rng.gen_bool_with_percent_chance(30) {
                     let counter = WorkloadKey { kind: KeyKind::Counter, ..key };
                     commands.extend(key.sole_writer_region.map(|_| (counter, WorkloadCommand::Increment)));
                     commands.push((key, self.pick_write_command(key)));
@@ -207,16 +232,22 @@ impl<'a> RedisTaskGenerator<'a> {
         }
     }
 
-    fn pick_write_command(&mut self, key: WorkloadKey) -> WorkloadCommand {
+    pub(super) fn pick_write_command(&mut self, key: WorkloadKey) -> WorkloadCommand {
         let slot = self.rng.sample_uniform(0, u64::from(ELEMENTS_PER_HASH_OR_SET) - 1) as u8;
         let roll = self.rng.sample_uniform(1, 100);
         match (key.kind, roll) {
             (KeyKind::Counter, _) => WorkloadCommand::Increment,
             (KeyKind::AtomicKeyPair, ..=50) => WorkloadCommand::SetTwoKeysInTransaction,
             (KeyKind::AtomicKeyPair, _) => WorkloadCommand::SetTwoKeysInScript,
-            (KeyKind::Hash | KeyKind::Set, ..=70) => WorkloadCommand::PutFieldOrMember(slot),
-            (KeyKind::Hash | KeyKind::Set, ..=90) => WorkloadCommand::RemoveFieldOrMember(slot),
-            (KeyKind::Hash | KeyKind::Set, _) | (_, ..=15) => WorkloadCommand::Delete,
+            (KeyKind::FlushedText, ..=35) => WorkloadCommand::FlushDatabase,
+            (KeyKind::FlushedText, _) => WorkloadCommand::Set(None),
+            (KeyKind::Hash | KeyKind::Set, ..=70) | (KeyKind::SortedSet, ..=55) => {
+                WorkloadCommand::PutFieldOrMember(slot)
+            }
+            (KeyKind::Hash | KeyKind::Set, ..=90) | (KeyKind::SortedSet, ..=95) => {
+                WorkloadCommand::RemoveFieldOrMember(slot)
+            }
+            (KeyKind::Hash | KeyKind::Set | KeyKind::SortedSet, _) | (_, ..=15) => WorkloadCommand::Delete,
             (_, ..=30) => WorkloadCommand::GetDel,
             (_, ..=50) => WorkloadCommand::GetSet,
             (_, ..=60) => WorkloadCommand::SetIfAbsent(None),
@@ -237,6 +268,11 @@ impl<'a> RedisTaskGenerator<'a> {
         let save_ms = self.rng.sample_uniform(200, 800);
         let logout_ms = at_ms + self.rng.sample_uniform(500, 900);
         self.schedule_task(at_ms, region, RedisClientTask::Pipeline(vec![(key, WorkloadCommand::Set(None))]));
+        // One refresh finds the session, and the other races with its logout.
+        for refresh_ms in [at_ms + 200, logout_ms + self.rng.sample_uniform(0, 6) - 3] {
+            let refresh = RedisClientTask::Pipeline(vec![(key, WorkloadCommand::RefreshTtl)]);
+            self.schedule_task(refresh_ms, region, refresh);
+        }
         self.schedule_task(at_ms + 400, other, RedisClientTask::WebRequest(key, save_ms));
         self.schedule_task(
             logout_ms,

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use sojourn_proto::directory::v1::Policy;
+use sojourn_proto::session::v1::Durability;
 use tokio::task::JoinSet;
 
 pub(super) use self::commands::express_session_key;
@@ -22,6 +24,9 @@ use crate::internal::plan::{FaultClass, NodeId, generate_redis_tasks};
 use crate::internal::record::{NodeState, RedisReply, RedisRequest, RunEvent};
 
 const LOCK_TTL_MS: u64 = 2_500;
+const POLLS_PER_TASK: u8 = 24;
+/// Lets a write reach every disk of a healthy cluster.
+const REPLICATION_WAIT: Duration = Duration::from_secs(1);
 const KEYS_DELETED_DURING_ABSENCE: u64 = 4;
 /// The maximum number of reads per pipeline when all keys are read at the end of the run.
 const END_OF_RUN_READS_PER_PIPELINE_MAX: usize = 32;
@@ -29,7 +34,12 @@ const END_OF_RUN_READS_PER_PIPELINE_MAX: usize = 32;
 /// Runs the region's Redis workload. At the end of the run, reads every key so that the regions' values can
 /// be compared.
 pub(super) async fn run_redis_clients(context: ClientContext) {
-    let steps = generate_redis_tasks(&context.plan);
+    let (final_steps, steps): (Vec<_>, Vec<_>) = generate_redis_tasks(&context.plan)
+        .into_iter()
+        .partition(|step| matches!(step.task, RedisClientTask::AfterFinalReads(_)));
+    if context.region_index == 0 {
+        create_synced_database(&context).await;
+    }
     let mut keys: BTreeSet<WorkloadKey> =
         steps.iter().flat_map(|step| keys_used_by_task(&step.task)).collect();
     let pool = ConnectionPool { context: context.clone(), idle_connections: Arc::default() };
@@ -56,14 +66,35 @@ pub(super) async fn run_redis_clients(context: ClientContext) {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
+    for step in final_steps.into_iter().filter(|step| step.region_index == context.region_index) {
+        let other_regions = context.plan.shape.regions.len() - 1;
+        while context.shared_state.progress.lock().regions_done_with_final_redis_reads < other_regions {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        pool.clone().run_task(step).await;
+    }
     context.shared_state.progress.lock().regions_done_with_final_redis_reads += 1;
+}
+
+async fn create_synced_database(context: &ClientContext) {
+    let client = context.connect_client(0, 0x5c).await;
+    let namespace = format!("redis.{}", commands::SYNCED_DATABASE);
+    let policy = Policy { durability: Some(Durability::Synced.into()), ..Policy::default() };
+    while client.set_policy(&namespace, "", policy.clone()).await.is_err() {
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+    tokio::time::sleep(REPLICATION_WAIT).await;
+    context.shared_state.progress.lock().has_synced_redis_database = true;
 }
 
 fn keys_used_by_task(task: &RedisClientTask) -> Vec<WorkloadKey> {
     match task {
-        RedisClientTask::Pipeline(commands) => commands.iter().map(|(key, _)| *key).collect(),
+        RedisClientTask::Pipeline(commands) | RedisClientTask::AfterFinalReads(commands) => {
+            commands.iter().map(|(key, _)| *key).collect()
+        }
         RedisClientTask::HoldLock(key, _)
         | RedisClientTask::SetTwoKeysWithWatch(key)
+        | RedisClientTask::PollTwoKeys(key)
         | RedisClientTask::WebRequest(key, _) => vec![*key],
     }
 }
@@ -81,6 +112,8 @@ struct PooledConnection {
     /// How many times the node had been started when this connection was opened. A higher count means that
     /// the node has restarted, and the connection is dead.
     node_start_count: u32,
+    /// Selects the Redis commands with which the current task sends its planned ones.
+    variant: u64,
 }
 
 impl ConnectionPool {
@@ -111,9 +144,16 @@ impl ConnectionPool {
     /// fails, closes the connection, skips the rest of the task and returns `None`.
     async fn run_task(self, step: ScheduledRedisTask) -> Option<()> {
         let mut pooled = self.acquire_connection(step.target_node_index).await?;
+        pooled.variant = step.at_ms;
         match step.task {
-            RedisClientTask::Pipeline(commands) => {
+            RedisClientTask::Pipeline(commands) | RedisClientTask::AfterFinalReads(commands) => {
                 self.send_pipeline(&mut pooled, &commands).await?;
+            }
+            RedisClientTask::PollTwoKeys(key) => {
+                for poll in 0..POLLS_PER_TASK {
+                    self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::ReadOneOfTwoKeys(poll % 2))])
+                        .await?;
+                }
             }
             RedisClientTask::HoldLock(key, hold_ms) => {
                 let acquire = WorkloadCommand::SetIfAbsent(Some(LOCK_TTL_MS));
@@ -144,6 +184,7 @@ impl ConnectionPool {
         commands: &[(WorkloadKey, WorkloadCommand)],
     ) -> Option<()> {
         let mut pooled = self.acquire_connection(node_selector).await?;
+        pooled.variant = 0;
         self.send_pipeline(&mut pooled, commands).await?;
         self.idle_connections.lock().push(pooled);
         Some(())
@@ -187,6 +228,7 @@ impl ConnectionPool {
             id: state.redis_connection_count,
             node: node.id,
             node_start_count: start_count,
+            variant: 0,
         })
     }
 
@@ -204,11 +246,11 @@ impl ConnectionPool {
             state.redis_request_count - commands.len()
         };
         let mut text = String::new();
-        let mut line_counts = Vec::new();
+        let mut formatted = Vec::new();
         for (id, &(key, command)) in (first_id..).zip(commands) {
-            let lines = commands::format_command_lines(id, key, command);
-            line_counts.push(lines.len());
-            text.extend(lines.iter().flat_map(|line| [line.as_str(), "\r\n"]));
+            let lines = commands::format_command(id, key, command, pooled.variant);
+            text.extend(lines.lines.iter().flat_map(|line| [line.as_str(), "\r\n"]));
+            formatted.push(lines);
             context.recorder.record(RunEvent::RedisRequestSent(RedisRequest {
                 id,
                 pipeline_first_request_id: first_id,
@@ -222,21 +264,18 @@ impl ConnectionPool {
         let mut io_error = pooled.connection.send_lines(&text).await.err();
         let mut last = None;
         let mut has_failed = false;
-        for (id, line_count) in (first_id..).zip(line_counts) {
-            let mut reply = RedisReply::Nil;
-            for _ in 0..line_count {
-                if io_error.is_none() {
-                    match pooled.connection.read_reply_with_timeout().await {
-                        // A transaction's first error is the result of the whole transaction.
-                        Ok(_) if matches!(reply, RedisReply::ErrorOrNoReply(_)) => {}
-                        Ok(next) => reply = next,
-                        Err(error) => io_error = Some(error),
-                    }
+        for (id, lines) in (first_id..).zip(formatted) {
+            let mut replies = Vec::new();
+            while replies.len() < lines.lines.len() && io_error.is_none() {
+                match pooled.connection.read_reply_with_timeout().await {
+                    Ok(reply) => replies.push(reply),
+                    Err(error) => io_error = Some(error),
                 }
             }
-            if let Some(error) = &io_error {
-                reply = RedisReply::ErrorOrNoReply(format!("no reply: {}", error.kind()));
-            }
+            let reply = match &io_error {
+                Some(error) => RedisReply::ErrorOrNoReply(format!("no reply: {}", error.kind())),
+                None => lines.result(replies),
+            };
             has_failed |= matches!(reply, RedisReply::ErrorOrNoReply(_));
             context.recorder.record(RunEvent::RedisRequestCompleted { id, reply: reply.clone() });
             last = Some((id, reply));
