@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
 
-from tests.faults.linearizability import Operation
+from tests.faults.linearizability import Operation, Step
 from tests.faults.oracle import Absent, Ledger, Session
 from tests.faults.region import DOWN_AFTER_S, MASTER_NAME
 from tests.support.cluster import NAMESPACE
@@ -171,10 +171,10 @@ class RedisClient(SessionClient):
 
     def record(self, command: str, key: str, token: int = 0) -> None:
         connection = self.connect()
-        operation = Operation(command, time.monotonic_ns(), token=token, node=self.node.name)
+        operation = Operation([Step(command, key, token)], time.monotonic_ns(), node=self.node.name)
         is_rejected = False
         try:
-            operation.result = int(connection.text(command, key, *([token] if token else [])) or 0)
+            operation.results = [int(connection.text(command, key, *([token] if token else [])) or 0)]
         except ReplyError as error:
             is_rejected = str(error).startswith(REJECTIONS)
             raise

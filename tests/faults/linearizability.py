@@ -1,4 +1,4 @@
-"""Checks the histories of locks and counters with Porcupine."""
+"""Checks the histories of Redis commands and transactions with Porcupine."""
 
 import json
 import shutil
@@ -13,14 +13,23 @@ from tests.support.processes import run
 SOURCE = Path(__file__).with_name("checker")
 
 
+@dataclass(frozen=True)
+class Step:
+    """A command of the model in `checker/main.go`."""
+
+    command: str
+    key: str = ""
+    value: int = 0
+    new_key: str = ""
+
+
 @dataclass
 class Operation:
-    command: str
+    steps: list[Step]
     start_ns: int
     end_ns: int = 0
-    # None if the outcome is unknown. A nil reply is 0.
-    result: int | None = None
-    token: int = 0
+    # One per step, or None if the outcome is unknown. A nil reply is 0.
+    results: list[int] | None = None
     node: str = ""
 
 

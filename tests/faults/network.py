@@ -70,18 +70,20 @@ def _packets(sender: Host, receiver: Host) -> list[str]:
 
 
 @contextmanager
-def _rules(chain: str, matches: Sequence[str], action: str) -> Iterator[None]:
+def _rules(chain: str, matches: Sequence[str], action: str, *, may_be_idle: bool = False) -> Iterator[None]:
     run("nft", "\n".join(f"add rule ip faults {chain} {match} counter {action}" for match in matches))
     try:
         yield
-        assert run("nft", f"list chain ip faults {chain}").count("packets 0 ") < len(matches), "no packet matched"
+        idle_count = run("nft", f"list chain ip faults {chain}").count("packets 0 ")
+        assert may_be_idle or idle_count < len(matches), "no packet matched"
     finally:
         run("nft", f"flush chain ip faults {chain}")
 
 
 @contextmanager
-def partitioned(host: Host, peers: Sequence[Host]) -> Iterator[None]:
-    with _rules("dropped", [match for peer in peers for match in _packets(host, peer) + _packets(peer, host)], "drop"):
+def partitioned(host: Host, peers: Sequence[Host], *, may_be_idle: bool = False) -> Iterator[None]:
+    matches = [match for peer in peers for match in _packets(host, peer) + _packets(peer, host)]
+    with _rules("dropped", matches, "drop", may_be_idle=may_be_idle):
         yield
 
 

@@ -3,24 +3,36 @@
 from pathlib import Path
 
 from tests.faults.clients import Request
-from tests.faults.linearizability import Operation, illegal_keys
+from tests.faults.linearizability import Operation, Step, illegal_keys
 from tests.faults.oracle import Absent, Session
 from tests.faults.results import longest_stall
 
 
 def test_porcupine_rejects_exactly_the_impossible_histories(tmp_path: Path) -> None:
-    pending = Operation("INCR", 0, 1)
-    locked = Operation("SETNX", 0, 1, result=1, token=7)
-    locked_again = Operation("SETNX", 4, 5, result=1, token=8)
+    increment = [Step("INCR", "a")]
+    both = [Step("INCR", "a"), Step("INCR", "b")]
+    pending = Operation(increment, 0, 1)
+    locked = Operation([Step("SETNX", "a", 7)], 0, 1, [1])
+    locked_again = Operation([Step("SETNX", "a", 8)], 4, 5, [1])
+    renamed = Operation([Step("RENAME", "a", new_key="b")], 2, 3)
+
+    def read(key: str, at: int, value: int) -> Operation:
+        return Operation([Step("GET", key)], at, at + 1, [value])
+
     legal = {
-        "never applied": [pending, Operation("INCR", 2, 3, result=1)],
-        "applied late": [pending, Operation("INCR", 2, 3, result=1), Operation("INCR", 4, 5, result=3)],
-        "released": [locked, Operation("GETDEL", 2, 3, result=7), locked_again],
+        "never applied": [pending, Operation(increment, 2, 3, [1])],
+        "applied late": [pending, Operation(increment, 2, 3, [1]), Operation(increment, 4, 5, [3])],
+        "released": [locked, Operation([Step("RELEASE", "a", 7)], 2, 3, [1]), locked_again],
+        "whole": [Operation(both, 0, 9, [1, 1]), read("a", 2, 0), read("b", 4, 1)],
+        "renamed": [locked, renamed, read("b", 4, 7), read("a", 6, 0)],
     }
     illegal = {
-        "lost": [Operation("INCR", 0, 1, result=1), Operation("INCR", 2, 3, result=1)],
-        "applied twice": [pending, Operation("INCR", 2, 3, result=3)],
+        "lost": [Operation(increment, 0, 1, [1]), Operation(increment, 2, 3, [1])],
+        "applied twice": [pending, Operation(increment, 2, 3, [3])],
         "two holders": [locked, locked_again],
+        "released late": [locked, Operation([Step("RELEASE", "a", 7)], 2, 3), locked_again, read("a", 6, 0)],
+        "half": [Operation(both, 0, 9, [1, 1]), read("a", 2, 1), read("b", 4, 0)],
+        "copied": [locked, renamed, read("b", 4, 7), read("a", 6, 7)],
     }
     assert illegal_keys(legal | illegal, tmp_path / "histories.json") == list(illegal)
 

@@ -8,17 +8,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from itertools import cycle
-from pathlib import Path
 
 import pytest
 
 from tests.faults.background import repeating
 from tests.faults.clients import RECOVERY_S
-from tests.faults.network import private_network
 from tests.faults.region import Region
-from tests.faults.rows import FAIL_CLOSED, ROWS
+from tests.faults.rows import ROWS
 from tests.redis_contract.workloads import RELEASE
-from tests.support.cluster import Cluster
 from tests.support.node import Node
 from tests.support.polling import wait_until
 from tests.support.resp import Client, Reply
@@ -26,14 +23,6 @@ from tests.support.resp import Client, Reply
 FAULTS = {row.name: row.fault for row in ROWS}
 LOGOUTS = [("DEL",), ("GETDEL",), ("EXPIRE", "0"), ("PEXPIREAT", "1")]
 KEYS = [f"sess:{secrets.token_hex(16)}" for _ in range(40)]
-
-
-@pytest.fixture(params=[3, 5], ids="{}_nodes".format)
-def region(request: pytest.FixtureRequest, binaries: Path, tmp_path: Path) -> Iterator[Region]:
-    region = Region(Cluster(binaries, tmp_path, eu=request.param))
-    with private_network(region.hosts), region.cluster:
-        region.start(FAIL_CLOSED, with_control=False)
-        yield region
 
 
 @contextmanager

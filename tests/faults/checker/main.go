@@ -1,4 +1,4 @@
-// Reads a JSON object that maps keys to their histories, and prints Porcupine's verdict for each key.
+// Reads a JSON object that maps names to histories, and prints Porcupine's verdict for each. The model is one Redis server.
 package main
 
 import (
@@ -6,44 +6,92 @@ import (
 	"log"
 	"math"
 	"os"
+	"reflect"
 	"time"
 
 	"github.com/anishathalye/porcupine"
 )
 
-const timeoutPerKey = 20 * time.Second
+const timeoutPerHistory = 20 * time.Second
 
-type operation struct {
+type step struct {
 	Command string `json:"command"`
-	Token   int64  `json:"token"`
-	StartNs int64  `json:"start_ns"`
-	EndNs   int64  `json:"end_ns"`
-	// Nil if the outcome is unknown.
-	Result *int64 `json:"result"`
+	Key     string `json:"key"`
+	Value   int64  `json:"value"`
+	NewKey  string `json:"new_key"`
 }
 
-// A key's value is a count, or the token of a lock's holder. A missing key has the value 0.
-func apply(value int64, op operation) (next, result int64) {
-	switch op.Command {
-	case "INCR":
-		return value + 1, value + 1
-	case "SETNX":
-		if value == 0 {
-			return op.Token, 1
-		}
-		return value, 0
-	case "GETDEL":
-		return 0, value
+// An operation's steps are atomic.
+type operation struct {
+	Steps   []step `json:"steps"`
+	StartNs int64  `json:"start_ns"`
+	EndNs   int64  `json:"end_ns"`
+	// One per step, or nil if the outcome is unknown.
+	Results []int64 `json:"results"`
+}
+
+// A value is a count or a token. A missing key reads as 0.
+type database = map[string]int64
+
+func count(isDone bool) int64 {
+	if isDone {
+		return 1
 	}
-	panic("unknown command " + op.Command)
+	return 0
+}
+
+func apply(keys database, step step) int64 {
+	value, exists := keys[step.Key]
+	switch step.Command {
+	case "GET":
+		return value
+	case "INCR":
+		keys[step.Key] = value + 1
+		return value + 1
+	case "SET":
+		keys[step.Key] = step.Value
+		return 1
+	case "GETSET":
+		keys[step.Key] = step.Value
+		return value
+	case "SETNX":
+		if !exists {
+			keys[step.Key] = step.Value
+		}
+		return count(!exists)
+	case "GETDEL":
+		delete(keys, step.Key)
+		return value
+	case "RELEASE":
+		if value == step.Value {
+			delete(keys, step.Key)
+		}
+		return count(value == step.Value)
+	case "RENAME":
+		if exists {
+			delete(keys, step.Key)
+			keys[step.NewKey] = value
+		}
+		return count(exists)
+	}
+	panic("unknown command " + step.Command)
 }
 
 var model = porcupine.Model{
-	Init: func() any { return int64(0) },
+	Init:  func() any { return database{} },
+	Equal: reflect.DeepEqual,
 	Step: func(state, input, _ any) (bool, any) {
+		keys := database{}
+		for key, value := range state.(database) {
+			keys[key] = value
+		}
 		op := input.(operation)
-		next, result := apply(state.(int64), op)
-		return op.Result == nil || *op.Result == result, next
+		for index, step := range op.Steps {
+			if result := apply(keys, step); op.Results != nil && op.Results[index] != result {
+				return false, state
+			}
+		}
+		return true, keys
 	},
 }
 
@@ -51,13 +99,13 @@ func check(history []operation) porcupine.CheckResult {
 	var operations []porcupine.Operation
 	for _, op := range history {
 		end := op.EndNs
-		if op.Result == nil {
+		if op.Results == nil {
 			// It can take effect at any later time. After all other operations, that equals never.
 			end = math.MaxInt64
 		}
 		operations = append(operations, porcupine.Operation{Input: op, Call: op.StartNs, Return: end})
 	}
-	return porcupine.CheckOperationsTimeout(model, operations, timeoutPerKey)
+	return porcupine.CheckOperationsTimeout(model, operations, timeoutPerHistory)
 }
 
 func main() {
