@@ -104,6 +104,7 @@ injected_bugs! {
         ReplayDropsRevocations "replay-drops-revocations" "Log replay skips revocations (I5).",
         CheckpointAheadOfRecords "checkpoint-ahead-of-records" "A checkpoint's version vectors include a write whose record is not stored yet (I1, I3).",
         TransferDropsRevocations "transfer-drops-revocations" "A partition transfer omits revoked sessions (I6).",
+        PurgeOutrunsCheckpoint "purge-outruns-checkpoint" "A purge deletes log blocks that no checkpoint includes yet (I3).",
         // Replication.
         DigestsAreNotTold "digests-are-not-told" "Peers with equal version vectors never compare their digests (I17).",
         GossipTrustsAnyHash "gossip-trusts-any-hash" "A peer that starts a gossip exchange is assumed to have every entry (I1, I17).",
@@ -167,9 +168,8 @@ injected_bugs! {
         SyncedOnlyAtOwner "synced-only-at-owner" "A `SYNCED` Redis write is acknowledged once its owner has synced it (I29).",
         RefreshKeepsOnlyTheExtension "refresh-keeps-only-the-extension" "A lazy TTL refresh stores the time since the last one as the TTL (I29).",
         RemovalMissesShards "removal-misses-shards" "A member of a sorted set is removed only from the root (I29).",
-        // Erasure, purges and cluster rules.
-        ErasureSparesSessions "erasure-spares-sessions" "An erasure does not log its user out (I7).",
-        PurgeOutrunsCheckpoint "purge-outruns-checkpoint" "The age limit deletes log blocks that no checkpoint includes yet (I3).",
+        // Erasure and cluster rules.
+        ErasureSparesSessions "erasure-spares-sessions" "An erasure does not log its user out (G2).",
         ClusterGrantsAreIgnored "cluster-grants-are-ignored" "A node applies its grants file although a cluster rule overrides it (I24).",
         // The change feed.
         FeedBeginsTooLate "feed-begins-too-late" "A change feed that resumes from a cursor skips one write (I25).",

@@ -47,6 +47,8 @@ fn build_plan(
     let mut builder = PlanBuilder::new("redis-commits", seed, level);
     builder.use_one_large_and_one_small_region(node_count, REPLICAS_PER_REGION);
     builder.cluster_shape_mut().minority = MinorityPolicy::Stop;
+    // Every node then owns some keys.
+    builder.cluster_shape_mut().partition_count = 16;
     builder.add_background_workload();
     for number in 0..ROUND_COUNT {
         let start_ms = 3_000 + u64::from(number) * ROUND_DURATION_MS;

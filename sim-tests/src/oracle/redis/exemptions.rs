@@ -98,7 +98,19 @@ impl<'a> RegionState<'a> {
     }
 
     fn impaired_count(&self) -> usize {
-        self.count(|node| self.impairments.iter().any(|impairment| impairment.affects(node)))
+        let impairs = |impairment: &Impairment, node: NodeId| match *impairment {
+            Impairment::CutLink(a, b) if a == node || b == node => {
+                !self.is_shut_out(if a == node { b } else { a })
+            }
+            _ => impairment.affects(node),
+        };
+        self.count(|node| self.is_shut_out(node) || self.impairments.iter().any(|it| impairs(it, node)))
+    }
+
+    /// Returns whether a node is cut from all others and may not serve alone. It then cannot make the region leave them out.
+    fn is_shut_out(&self, node: NodeId) -> bool {
+        let is_cut = |other: NodeId| self.has(Impairment::CutLink(node.min(other), node.max(other)));
+        !self.may_minority_serve() && self.count(|other| other != node && !is_cut(other)) == 0
     }
 
     fn is_faulty(&self, node: NodeId) -> bool {

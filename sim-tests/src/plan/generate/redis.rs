@@ -64,7 +64,7 @@ pub fn has_redis_workload(plan: &Plan) -> bool {
 }
 
 pub(super) struct RedisTaskGenerator<'a> {
-    plan: &'a Plan,
+    pub(super) plan: &'a Plan,
     pub(super) rng: PlanRng,
     /// The keys that belong to one fault.
     pub(super) fresh_keys: BTreeSet<WorkloadKey>,

@@ -175,7 +175,10 @@ impl RedisKeyService {
         };
         let needs_quorum = level != Consistency::LocalOne;
         let needs_sync = durability == Durability::Synced;
-        let options = ExecuteOptions { ack: needs_quorum || needs_sync, ..self.write_options() };
+        let options = ExecuteOptions {
+            ack: needs_quorum || needs_sync && !sojourn_model::injected_bug!(SyncedOnlyAtOwner),
+            ..self.write_options()
+        };
         let rewrite = self.rewrite_if_flushed(key, command, policy);
         let command = rewrite.as_ref().unwrap_or(command);
         let written =

@@ -40,9 +40,9 @@ impl EngineShared {
             .iter()
             .filter_map(|cell| cell.state.lock().oldest_block_needed_for_recovery())
             .fold(newest.max(first_unsynced), u64::min);
-        let oldest_needed = match sojourn_model::injected_bug!(PurgeOutrunsCheckpoint) {
-            true => oldest_needed.max(end),
-            false => oldest_needed,
+        let (end, oldest_needed) = match end > 0 && sojourn_model::injected_bug!(PurgeOutrunsCheckpoint) {
+            true => (first_unsynced, first_unsynced),
+            false => (end, oldest_needed),
         };
         let oldest_kept = self.local_records.lock().oldest_block().unwrap_or(u64::MAX).min(oldest_needed);
         let possible_end = end.min(oldest_kept).min(first_unsynced);

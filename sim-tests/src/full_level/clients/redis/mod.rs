@@ -80,7 +80,7 @@ async fn create_synced_database(context: &ClientContext) {
     let client = context.connect_client(0, 0x5c).await;
     let namespace = format!("redis.{}", commands::SYNCED_DATABASE);
     let policy = Policy { durability: Some(Durability::Synced.into()), ..Policy::default() };
-    while client.set_policy(&namespace, "", policy.clone()).await.is_err() {
+    while client.set_policy(&namespace, "", policy).await.is_err() {
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
     tokio::time::sleep(REPLICATION_WAIT).await;

@@ -1,0 +1,90 @@
+"""Compares what scripts, transactions and logouts cost a three-node region in two builds, which take turns.
+
+Usage: python3 -m tests.benchmarks.transactions BIN_DIR OLD_BIN_DIR
+
+Needs `redis-benchmark`. All clients connect to one node, which owns a third of the keys.
+"""
+
+import json
+import secrets
+import statistics
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+from tests.benchmarks.usage import cpu_us
+from tests.support.cluster import Cluster
+from tests.support.processes import run
+from tests.support.resp import Command
+
+ROUNDS = 5
+CONNECTIONS = 48
+SESSION = "sess:aaaaaaaaaaaaaaaaaaaa__rand_int__"
+RATE_LIMIT = "local hits = redis.call('INCR', KEYS[1]) redis.call('PEXPIRE', KEYS[1], 60000) return hits"
+LIMITS = [f"limit:{index}" for index in range(200)]
+
+
+def region_cpu_us(cluster: Cluster) -> float:
+    return cpu_us(node.process.pid for node in cluster.nodes)
+
+
+def command_cpu_us(count: int, command: Command, cluster: Cluster) -> float:
+    before = region_cpu_us(cluster)
+    run("redis-benchmark", "-p", cluster.nodes[0].redis_port, "-c", CONNECTIONS, "-n", count, "-r", 5_000, *command)
+    return (region_cpu_us(cluster) - before) / count
+
+
+def logout_cpu_us(cluster: Cluster) -> float:
+    rounds = [[secrets.token_hex(16) for _ in range(CONNECTIONS)] for _ in range(50)]
+    with ExitStack() as stack:
+        clients = [stack.enter_context(cluster.nodes[0].connect()) for _ in range(CONNECTIONS)]
+        for users in rounds:
+            logins = [("SET", f"sess:{user}", json.dumps({"passport": {"user": user}}), "EX", 3_600) for user in users]
+            assert set(clients[0].pipeline(logins)) == {"OK"}
+        before = region_cpu_us(cluster)
+        for users in rounds:
+            for client, user in zip(clients, users, strict=True):
+                client.send([("DEL", f"sess:{user}")])
+            assert all(client.read() == 1 for client in clients)
+        return (region_cpu_us(cluster) - before) / len(rounds) / CONNECTIONS
+
+
+def read_latency_ms(ahead: list[Command], cluster: Cluster) -> float:
+    with cluster.nodes[0].connect() as client:
+        started = time.monotonic()
+        client.pipeline([*ahead, ("GET", SESSION)])
+        return (time.monotonic() - started) * 1_000
+
+
+MEASUREMENTS: dict[str, Callable[[Cluster], float]] = {
+    "`SET`, µs of CPU": partial(command_cpu_us, 30_000, ("SET", SESSION, "x" * 512, "EX", 3_600)),
+    "`GET`, µs of CPU": partial(command_cpu_us, 80_000, ("GET", SESSION)),
+    "Rate limiter's script, µs of CPU": partial(command_cpu_us, 4_000, ("EVAL", RATE_LIMIT, 1, "limit:__rand_int__")),
+    "`MSET` of two keys, µs of CPU": partial(command_cpu_us, 2_000, ("MSET", "a:__rand_int__", 1, "b:__rand_int__", 1)),
+    "Logout of a user's session, µs of CPU": logout_cpu_us,
+    "Read behind 200 scripts, ms": partial(read_latency_ms, [("EVAL", RATE_LIMIT, 1, key) for key in LIMITS]),
+    "Read behind 200 `INCR` and `PEXPIRE` pairs, ms": partial(
+        read_latency_ms, [command for key in LIMITS for command in (("INCR", key), ("PEXPIRE", key, 60_000))]
+    ),
+}
+
+
+def main(builds: list[Path]) -> None:
+    with ExitStack() as stack:
+        directories = [Path(stack.enter_context(tempfile.TemporaryDirectory())) for _ in builds]
+        clusters = [stack.enter_context(Cluster(*it, eu=3)).start() for it in zip(builds, directories, strict=True)]
+        print("Median (range): new, old, and their ratio")
+        for name, measure in MEASUREMENTS.items():
+            # The first round only warms up.
+            rounds = [[measure(cluster) for cluster in clusters] for _ in range(ROUNDS + 1)][1:]
+            new, old = zip(*rounds, strict=True)
+            cells = [f"{statistics.median(it):.0f} ({min(it):.0f} to {max(it):.0f})" for it in (new, old)]
+            print("", name, *cells, f"{statistics.median(new) / statistics.median(old):.2f}", "", sep=" | ", flush=True)
+
+
+if __name__ == "__main__":
+    main([Path(argument).resolve() for argument in sys.argv[1:3]])
