@@ -4,7 +4,7 @@ import os
 import secrets
 import time
 from collections import Counter, defaultdict
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -84,7 +84,7 @@ class Nemesis:
             self.hold("freeze", node.frozen())
         else:
             node.kill()
-            self.hold("kill", suppress())
+            self.hold("kill", nullcontext())
             node.start(self.region.cluster.binaries)
         self.pause()
 

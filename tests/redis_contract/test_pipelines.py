@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from tests.support.polling import wait_until
 from tests.support.resp import Client, Error
 
 pytestmark = pytest.mark.parametrize("cluster", ["one_node", "five_nodes"], indirect=True)
@@ -74,3 +75,25 @@ def test_commands_of_a_block_are_counted_at_the_clients_node(cluster):
         for key in (f"counted:{index}" for index in range(20)):
             client.pipeline([("MULTI",), ("INCRBY", key, 1), ("HINCRBY", key, "field", 1), ("EXEC",)])
         assert [after - old for after, old in zip(counts(client), before, strict=True)] == [20, 0, 20, 0, 20, 20]
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda key, value: [("MULTI",), ("SET", key, value), ("EXEC",)],
+        lambda key, value: [("EVAL", "return redis.call('SET', KEYS[1], ARGV[1])", 1, key, value)],
+    ],
+    ids=["multi", "script"],
+)
+def test_release_of_a_lock_does_not_overtake_a_block(cluster, stack, write):
+    holder, busy, reader = (stack.enter_context(cluster.nodes[0].connect()) for _ in range(3))
+    for index in range(10):
+        data, lock = f"guarded:{index}", f"guard:{index}"
+        assert holder("MSET", data, "old", lock, 1) == "OK"
+        # This script keeps the key locked for a while.
+        busy.send([("EVAL", "for _ = 1, 2000000 do end", 2, data, "unrelated")])
+        commands = [*write(data, "new"), ("DEL", lock)]
+        holder.send(commands)
+        wait_until("the lock is released", lambda lock=lock: reader("EXISTS", lock) == 0, interval=0)
+        assert reader("GET", data) == b"new"
+        assert ([holder.read() for _ in commands][-1], busy.read()) == (1, None)

@@ -50,13 +50,13 @@ impl Connection {
                 .enqueue_command(&self.client_context, command, parts)
                 .encode(self.protocol_version, &mut self.pipeline.staged_replies);
         }
-        if self.try_start_key_block(command, &parts) {
+        if self.try_start_key_block(command, &parts).await {
             return;
         }
         let service = self.client_context.server_state.key_service.clone();
         match &command.spec().kind {
             CommandKind::KeyCommand(key_command) => {
-                return self.start_key_command(command, key_command, &args);
+                return self.start_key_command(command, key_command, &args).await;
             }
             CommandKind::ConnectionOrServer | CommandKind::Subscription => {}
             CommandKind::TransactionControl if matches!(command.name, "multi" | "discard") => {}

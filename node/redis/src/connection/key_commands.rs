@@ -13,7 +13,7 @@ use sojourn_service::service::RequestPermit;
 use sojourn_service::service::keys::{PREFETCH_BATCH_SIZE, RedisFastPathContext};
 
 use super::Connection;
-use super::pipeline::ReplyPipeline;
+use super::pipeline::{Access, ReplyPipeline};
 use super::request::{OwnedRequest, attempt_on_key};
 use super::waiting_command::WaitingCommand;
 use crate::client::ClientContext;
@@ -128,7 +128,10 @@ impl Connection {
                 group.iter().map(|received| (received.storage_key, received.key_command.access.may_write)),
             );
             for &BufferedCommand { storage_key, command, key_command, raw_command } in &group {
-                if self.pipeline.has_conflicting_command(&[storage_key], key_command.access.may_write) {
+                if self
+                    .pipeline
+                    .has_conflicting_command(&[storage_key], Access::of_command(command, key_command))
+                {
                     break 'burst if started == 0 {
                         ActionAfterCommandBatch::DispatchSingleCommand
                     } else {
@@ -159,7 +162,7 @@ impl Connection {
     }
 
     /// Starts a command that reads or writes any number of keys.
-    pub(super) fn start_key_command(
+    pub(super) async fn start_key_command(
         &mut self,
         command: Command,
         key_command: &'static KeyCommand,
@@ -170,9 +173,11 @@ impl Connection {
         let mut keys: SmallVec<[Key; 1]> =
             key_command.key_names(args).map(|name| service.record_key(client.namespace(), name)).collect();
         keys.sort_unstable();
+        let access = Access::of_command(command, key_command);
+        self.pipeline.wait_for_preceding_writes(service, access).await;
         let request = KeyCommandInvocation { command, key_command, args };
         if let [key] = keys[..]
-            && !self.pipeline.has_conflicting_command(&keys, key_command.access.may_write)
+            && !self.pipeline.has_conflicting_command(&keys, access)
             && let Some(mut batch) = service.begin_batch(client.namespace())
         {
             let mut tally = service.counters().redis().start_command_count_batch();
@@ -202,7 +207,7 @@ impl Connection {
     }
 
     /// Starts `EXEC` or a script if it uses only one key. Otherwise, returns `false` and changes nothing.
-    pub(super) fn try_start_key_block(&mut self, command: Command, parts: &[Bytes]) -> bool {
+    pub(super) async fn try_start_key_block(&mut self, command: Command, parts: &[Bytes]) -> bool {
         let client = self.client_context.clone();
         let server = &client.server_state;
         let block = match command.name {
@@ -220,6 +225,8 @@ impl Connection {
         if block.is_multi() {
             self.multi_exec_state = MultiExecState::default();
         }
+        let access = if block.is_multi() { Access::Multi } else { Access::Script };
+        self.pipeline.wait_for_preceding_writes(&server.key_service, access).await;
         let span = server.key_service.start_span(command.name_for_audit_log(), "");
         let permit = match span.in_scope(|| client.acquire_permit(command.name_for_audit_log(), Role::Read)) {
             Ok(permit) => permit,
@@ -233,7 +240,7 @@ impl Connection {
         let keys = smallvec::smallvec![key];
         let pipeline = &mut self.pipeline;
         let version = self.protocol_version;
-        let is_next = !pipeline.has_conflicting_command(&keys, true);
+        let is_next = !pipeline.has_conflicting_command(&keys, access);
         let request = OwnedRequest::Block(block);
         let Some(mut batch) = is_next.then(|| server.key_service.begin_batch(client.namespace())).flatten()
         else {
@@ -242,7 +249,10 @@ impl Connection {
         };
         let destination = (&mut pipeline.staged_replies, &mut pipeline.unacknowledged_writes);
         match span.in_scope(|| request.attempt(&client, version, (&mut batch, &permit), key, destination)) {
-            Ok(()) => pipeline.unacknowledged_writes.add_span(span),
+            Ok(()) => {
+                pipeline.unacknowledged_writes.add_span(span);
+                pipeline.queue_latest_replies_of(access, &server.key_service);
+            }
             Err(wait) => WaitingCommand::enqueue(&client, pipeline, version, (permit, span), keys, request)
                 .forward_or_spawn(&batch, key, wait),
         }

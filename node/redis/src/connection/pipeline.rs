@@ -12,6 +12,8 @@ use sojourn_model::session::Key;
 use sojourn_service::service::keys::{RedisKeyService, UnacknowledgedWrites};
 use tokio::sync::oneshot;
 
+use crate::commands::{Command, KeyCommand};
+
 /// The maximum number of reply segments that one connection can queue. A segment contains the replies of one
 /// or more consecutive commands.
 const QUEUED_REPLY_SEGMENTS_MAX: usize = 512;
@@ -44,18 +46,53 @@ pub(super) struct EncodedReplies {
     pub(super) charge: Option<BufferMemoryGuard>,
 }
 
-/// The keys that an in-flight command uses, and whether it writes them.
+/// How a request is ordered among its connection's other requests. A write waits for all requests on its keys, and a read
+/// for the writes to them. Writes to different keys also wait for each other, unless they are two commands or two scripts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Access {
+    #[default]
+    Read,
+    /// It is ordered only on its key, because libraries send one with every request.
+    TtlChange,
+    Command,
+    Script,
+    Multi,
+}
+
+impl Access {
+    #[inline]
+    pub(super) fn of_command(command: Command, key_command: &KeyCommand) -> Self {
+        match command.name {
+            _ if !key_command.access.may_write => Self::Read,
+            "expire" | "pexpire" | "getex" => Self::TtlChange,
+            _ => Self::Command,
+        }
+    }
+
+    pub(super) fn is_write(self) -> bool {
+        self != Self::Read
+    }
+
+    fn is_ordered_across_keys_with(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Read | Self::TtlChange, _) | (_, Self::Read | Self::TtlChange) => false,
+            _ => self != other || self == Self::Multi,
+        }
+    }
+}
+
+/// The keys that an in-flight command uses, and how.
 #[derive(Clone, Debug, Default)]
 pub(super) struct InFlightKeyAccess {
     pub(super) keys: SmallVec<[Key; 1]>,
-    pub(super) is_write: bool,
+    pub(super) access: Access,
 }
 
 impl InFlightKeyAccess {
     /// Returns whether this in-flight command must finish before a new command on `keys` can start. That is
     /// the case if the two commands share a key and at least one of them writes. `keys` must be sorted.
     fn conflicts_with(&self, keys: &[Key], writes: bool) -> bool {
-        (self.is_write || writes) && self.keys.iter().any(|key| keys.binary_search(key).is_ok())
+        (self.access.is_write() || writes) && self.keys.iter().any(|key| keys.binary_search(key).is_ok())
     }
 }
 
@@ -160,16 +197,34 @@ impl ReplyPipeline {
     }
 
     #[inline]
-    pub(super) fn has_conflicting_command(&self, keys: &[Key], writes: bool) -> bool {
-        self.queued_segments
-            .iter()
-            .any(|segment| segment.keys_used_by_running_command.conflicts_with(keys, writes))
+    pub(super) fn has_conflicting_command(&self, keys: &[Key], access: Access) -> bool {
+        self.queued_segments.iter().map(|segment| &segment.keys_used_by_running_command).any(|running| {
+            running.conflicts_with(keys, access.is_write())
+                || running.access.is_ordered_across_keys_with(access)
+        })
+    }
+
+    /// Waits for the writes to any keys that a new request must not overtake.
+    pub(super) async fn wait_for_preceding_writes(&mut self, service: &Arc<RedisKeyService>, access: Access) {
+        if Access::Command.is_ordered_across_keys_with(access) {
+            self.queue_latest_replies_for_sending(service);
+        }
+        for segment in &mut self.queued_segments {
+            if segment.keys_used_by_running_command.access.is_ordered_across_keys_with(access) {
+                segment.wait_until_complete(&mut self.queued_reply_bytes).await;
+            }
+        }
     }
 
     /// Moves the replies of the latest commands (`staged_replies`) to the end of the send queue. If those
     /// commands made writes that the replicas have not acknowledged yet, the replies are not sent until the
     /// acknowledgment arrives.
     pub(super) fn queue_latest_replies_for_sending(&mut self, service: &Arc<RedisKeyService>) {
+        self.queue_latest_replies_of(Access::Command, service);
+    }
+
+    /// Like [`Self::queue_latest_replies_for_sending`], if the latest writes are of this kind.
+    pub(super) fn queue_latest_replies_of(&mut self, access: Access, service: &Arc<RedisKeyService>) {
         if self.staged_replies.is_empty() {
             return;
         }
@@ -191,9 +246,8 @@ impl ReplyPipeline {
         let service = service.clone();
         let acknowledge =
             async move { wait_until_acknowledged(&service, unacknowledged).await.then_some(replies) };
-        // The writes are already applied, so later commands on their keys need not wait. The write flag only
-        // makes `wait_for_earlier_commands` wait for the acknowledgment.
-        let keys_used_by_running_command = InFlightKeyAccess { keys: SmallVec::new(), is_write: true };
+        // The writes are already applied, so later commands on their keys need not wait.
+        let keys_used_by_running_command = InFlightKeyAccess { keys: SmallVec::new(), access };
         self.push_segment(PipelinedReplyBatch {
             replies_or_future: Err(Box::pin(acknowledge)),
             keys_used_by_running_command,
@@ -275,7 +329,7 @@ impl ReplyPipeline {
         for segment in self
             .queued_segments
             .iter_mut()
-            .filter(|segment| segment.keys_used_by_running_command.is_write || include_reads)
+            .filter(|segment| segment.keys_used_by_running_command.access.is_write() || include_reads)
         {
             segment.wait_until_complete(&mut self.queued_reply_bytes).await;
         }

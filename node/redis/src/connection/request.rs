@@ -12,6 +12,7 @@ use sojourn_service::service::keys::{
 };
 
 use super::key_commands::KeyCommandInvocation;
+use super::pipeline::Access;
 use crate::client::{ClientContext, WatchedKeyVersions};
 use crate::commands::{AtomicBlock, Command, KeyBlock, KeyCommand, args_as_byte_slices, requests_delete};
 use crate::error::CommandResult;
@@ -75,10 +76,11 @@ pub(super) fn attempt_on_key(
 }
 
 impl OwnedRequest {
-    pub(super) fn may_write(&self) -> bool {
+    pub(super) fn access(&self) -> Access {
         match self {
-            Self::Command { key_command, .. } => key_command.access.may_write,
-            Self::Block(_) => true,
+            Self::Command { command, key_command, .. } => Access::of_command(*command, key_command),
+            Self::Block(block) if block.is_multi() => Access::Multi,
+            Self::Block(_) => Access::Script,
         }
     }
 

@@ -54,7 +54,7 @@ impl WaitingCommand {
         let (reply_sender, reply) = oneshot::channel();
         pipeline.enqueue_pending_reply(
             &client.server_state.key_service,
-            InFlightKeyAccess { keys, is_write: request.may_write() },
+            InFlightKeyAccess { keys, access: request.access() },
             request.memory_bytes(),
             Box::pin(wait_for_reply(reply)),
         );
@@ -71,7 +71,7 @@ impl WaitingCommand {
         keys: SmallVec<[Key; 1]>,
         request: OwnedRequest,
     ) {
-        let predecessors = pipeline.take_conflicting_commands(&keys, request.may_write());
+        let predecessors = pipeline.take_conflicting_commands(&keys, request.access().is_write());
         let only_key = keys.first().copied().filter(|_| keys.len() == 1);
         let waiting = Self::enqueue(client, pipeline, version, guards, keys, request);
         let run = async move {
@@ -112,7 +112,7 @@ impl WaitingCommand {
 
     /// Continues a request on the single key `key`, whose attempt had to `wait`.
     pub(super) fn forward_or_spawn(self, batch: &RedisFastPathContext<'_>, key: Key, wait: Wait) {
-        let may_write = self.request.may_write();
+        let may_write = self.request.access().is_write();
         let is_eligible = wait.is_some_and(|wait| may_write || wait == RedisSlowPathReason::NoPartitionLease)
             && self.request.may_be_forwarded(&self.client);
         let Some(route) = is_eligible.then(|| batch.route_command(&self.permit, key, may_write)).flatten()

@@ -79,7 +79,8 @@ impl RedisKeyService {
         }
         pb::RedisCommand {
             parts: command.parts,
-            block: command.block.into_iter().map(|parts| pb::RedisBlockCommand { parts }).collect(),
+            block_part_counts: command.block.iter().map(|parts| parts.len() as u32).collect(),
+            block_parts: command.block.into_iter().flatten().collect(),
             database: command.database,
             is_resp3: command.is_resp3,
             rules_hash: command.rules_hash,
@@ -96,9 +97,11 @@ impl RedisKeyService {
             Some(name) => command.parts[1] = name.into(),
             None => command.parts.clear(),
         }
+        let mut block_parts = command.block_parts.into_iter();
+        let take_parts = |count: &u32| block_parts.by_ref().take(*count as usize).collect();
         ForwardedCommand {
             parts: command.parts,
-            block: command.block.into_iter().map(|command| command.parts).collect(),
+            block: command.block_part_counts.iter().map(take_parts).collect(),
             database: command.database,
             is_resp3: command.is_resp3,
             rules_hash: command.rules_hash,

@@ -14,7 +14,9 @@ use super::Transaction;
 use crate::coordinator::RedisKeyPolicy;
 use crate::service::keys::ended_logins::EndedLogin;
 use crate::service::keys::moved_logins::MovedLogins;
-use crate::service::keys::owner_messages::{PartitionOwnerOperation, PartitionOwnerResponse, deletes_key};
+use crate::service::keys::owner_messages::{
+    PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse, deletes_key,
+};
 use crate::service::keys::wire::malformed_message_error;
 
 impl Transaction<'_> {
@@ -36,16 +38,18 @@ impl Transaction<'_> {
             // The key was read without a lock, and preparing takes one.
             self.locked_keys.extend(self.key_states.iter().map(|slot| (slot.owner, vec![slot.record_key])));
         }
-        let prepare = |(owner, indexes): &(PartitionOwner, Vec<usize>)| {
-            let operation = PartitionOwnerOperation::Prepare(self.build_commit(indexes, &mut writes, moved));
-            service.send_to_partition_owner(
-                *owner,
-                self.build_partition_owner_request(indexes, operation),
-                self.deadline,
-            )
-        };
+        let mut requests_by_owner = Vec::new();
+        for requests in requests.chunk_by(|(owner, _), (next, _)| owner == next) {
+            let build = |(owner, indexes): &(PartitionOwner, Vec<usize>)| {
+                let operation =
+                    PartitionOwnerOperation::Prepare(self.build_commit(indexes, &mut writes, moved));
+                (*owner, self.build_partition_owner_request(indexes, operation))
+            };
+            requests_by_owner.push(requests.iter().map(build).collect::<Vec<_>>());
+        }
         // Wait for all of them even after an error. A request that the abort overtook would leave its keys locked.
-        let responses = join_all(requests.iter().map(prepare)).await;
+        let prepare = |requests| self.prepare_in_turn(requests);
+        let responses = join_all(requests_by_owner.into_iter().map(prepare)).await.into_iter().flatten();
         let (level, durability) = policy.default_consistency_and_durability();
         let mut intent = Intent {
             id: self.id,
@@ -81,6 +85,21 @@ impl Transaction<'_> {
         }
         try_join_all(finishers.into_iter().map(|owner| self.finish_at(owner, &logouts, level))).await?;
         Ok(PartitionOwnerResponse::Done)
+    }
+
+    /// Stops at the first response that ends the commit. Concurrent requests would exceed the limit of the owner's link.
+    async fn prepare_in_turn(
+        &self,
+        requests: Vec<(PartitionOwner, PartitionOwnerRequest)>,
+    ) -> Vec<Result<PartitionOwnerResponse, Failure>> {
+        let mut responses = Vec::with_capacity(requests.len());
+        for (owner, request) in requests {
+            responses.push(self.service.send_to_partition_owner(owner, request, self.deadline).await);
+            if !matches!(responses.last(), Some(Ok(PartitionOwnerResponse::Prepared(_)))) {
+                break;
+            }
+        }
+        responses
     }
 
     fn replica_id_of(&self, owner: PartitionOwner) -> ReplicaId {
