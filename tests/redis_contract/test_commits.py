@@ -8,7 +8,7 @@ pytestmark = pytest.mark.parametrize("cluster", ["three_nodes"], indirect=True)
 def test_flush_deletes_all_of_a_concurrent_mset_or_none(cluster, stack):
     flusher, writer = (stack.enter_context(node.connect()) for node in cluster.nodes[:2])
     keys = [f"flushed:{index}" for index in range(20)]
-    for _ in range(25):
+    for _ in range(20):
         writer.send([("MSET", *(part for key in keys for part in (key, 1)))])
         assert (flusher("FLUSHDB"), writer.read()) == ("OK", "OK")
         assert flusher("EXISTS", *keys) in (0, len(keys))

@@ -84,10 +84,6 @@ impl RedisKeyService {
             policy.namespace_policy().ended_before_ms.saturating_sub(self.coordinator.env.clock.wall_ms());
         if flush_wait_ms > 0 && !commit.writes.is_empty() {
             tokio::time::sleep(Duration::from_millis(flush_wait_ms)).await;
-            // Another owner may have prepared its part before it knew of the flush, which would delete only that part.
-            if phase == LockPhase::Prepared {
-                return Ok(ControlFlow::Break(PartitionOwnerResponse::Conflict));
-            }
         }
         let mut unacknowledged = UnacknowledgedWrites::default();
         let region = self.wait_for_leases(&self.partitions_for_keys(keys), true).await;

@@ -27,6 +27,7 @@ impl Transaction<'_> {
         moved: &MovedLogins,
     ) -> Result<PartitionOwnerResponse, Failure> {
         let service = self.service;
+        let started_ms = service.coordinator.env.clock.wall_ms();
         let renamed: BTreeSet<Key> = moved.values().map(|login| login.previous_key).collect();
         let deleted = writes.iter().filter(|(_, write)| deletes_key(write)).map(|(index, _)| *index);
         let logouts: Vec<usize> =
@@ -79,6 +80,10 @@ impl Transaction<'_> {
                 let entry = entries.next().ok_or_else(malformed_message_error)?;
                 intent.writes.push(StagedWrite { key, partition, owner: self.replica_id_of(owner), entry });
             }
+        }
+        // A flush would delete only the keys that were prepared before its cutoff.
+        if service.coordinator.namespace_ended_at_ms(&self.namespace).await? > started_ms {
+            return Ok(PartitionOwnerResponse::Conflict);
         }
         if !self.submit(intent, serving_hash.unwrap_or_default()).await? {
             return Ok(PartitionOwnerResponse::NotOwner);
