@@ -33,8 +33,9 @@ impl Invariant for RedisRegionIndependenceInvariant {
                 // pipeline.
                 let pipeline_position =
                     (operation.request.id - operation.request.pipeline_first_request_id) as u64;
+                let turns = pipeline_position + competing_transaction_count(history, operation);
                 operation.returned_at_us - operation.sent_at.at_us
-                    > COMMAND_LATENCY_US_MAX + pipeline_position * COMMAND_LATENCY_US_MAX / 4
+                    > COMMAND_LATENCY_US_MAX + turns * COMMAND_LATENCY_US_MAX / 4
             };
             let violation = history.operations.iter().find(|operation| {
                 (!operation.is_acknowledged() || is_late(operation))
@@ -47,6 +48,19 @@ impl Invariant for RedisRegionIndependenceInvariant {
             })
         })
     }
+}
+
+/// Returns how many other transactions may have had the locks of a key pair first. Each keeps them for several round trips
+/// within the region.
+fn competing_transaction_count(history: &KeyHistory<'_>, operation: &RedisOperation) -> u64 {
+    let competes = |other: &&&RedisOperation| {
+        history.key.kind == KeyKind::AtomicKeyPair
+            && !other.is_read()
+            && other.request.id != operation.request.id
+            && other.sent_at.at_us < operation.returned_at_us
+            && operation.sent_at.at_us < other.returned_at_us
+    };
+    history.operations.iter().filter(competes).count() as u64
 }
 
 /// Returns the first request ID of each pipeline with a read that may query other regions. Replies are sent in
