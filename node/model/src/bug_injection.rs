@@ -161,7 +161,6 @@ injected_bugs! {
         MergeIgnoresGenerations "merge-ignores-generations" "A write from before a delete is merged into the key's next generation (I28).",
         WatchIsIgnored "watch-is-ignored" "`EXEC` runs although a watched key has changed (I30).",
         WriteWaitsForAllRegions "write-waits-for-all-regions" "A Redis write waits for a quorum in every region (I31).",
-        StagedKeyIsRead "staged-key-is-read" "A member reads a key whose transaction it has staged but not applied (I30).",
         NewSetDropsIntents "new-set-drops-intents" "A new in-sync set drops the transactions that were in flight (I30).",
         StaleIntentIsKept "stale-intent-is-kept" "A returning node's transactions are finished, although the region has moved on (I29, I30).",
         DeleteIsNotStaged "delete-is-not-staged" "An owner applies the release of a lock before the region has staged it (I29).",

@@ -23,9 +23,7 @@ impl StagedKeys {
     /// Returns whether requests for `key` must wait.
     #[inline]
     pub fn contains(&self, key: &Key) -> bool {
-        self.has_keys.load(Ordering::SeqCst)
-            && self.intent_counts.read().contains_key(key)
-            && !sojourn_model::injected_bug!(StagedKeyIsRead)
+        self.has_keys.load(Ordering::SeqCst) && self.intent_counts.read().contains_key(key)
     }
 
     /// Returns at a moment when `key` is not staged.
