@@ -22,6 +22,8 @@ from tests.support.resp import Client, Error
 OPERATIONS = 100_000
 # Porcupine's time grows exponentially with the unknown outcomes in one history, so the load moves on to new groups.
 OPERATIONS_PER_GROUP = 150
+# From then on, a group is only read.
+UNKNOWN_OUTCOMES_PER_GROUP = 3
 PROGRESS_STEP = 10_000
 
 
@@ -29,6 +31,7 @@ class Recorder:
     def __init__(self) -> None:
         self.histories: defaultdict[str, list[Operation]] = defaultdict(list)
         self.answered = 0
+        self.unknown: Counter[str] = Counter()
 
     def send(self, node: Node, client: Client, group: str, request: Request) -> bool:
         """Returns whether the outcome is known."""
@@ -42,6 +45,7 @@ class Recorder:
         may_write = any(step.command != "GET" for step in request.steps)
         if operation.results is not None or may_write and not is_rejected:
             self.histories[group].append(operation)
+            self.unknown[group] += operation.results is None
         self.answered += operation.results is not None
         return operation.results is not None
 
@@ -52,7 +56,8 @@ class Recorder:
                 # Most requests contend for the newest groups. The others find what a returning node has changed.
                 age = int(rng.expovariate(1 if rng.random() < 0.7 else 0.1))
                 group = f"{kind}:{self.answered // OPERATIONS_PER_GROUP // len(REQUESTS_BY_KIND) - age}"
-                if not self.send(node, client, group, choose_request(rng, group)):
+                is_closed = self.unknown[group] >= UNKNOWN_OUTCOMES_PER_GROUP
+                if not self.send(node, client, group, read_all(group) if is_closed else choose_request(rng, group)):
                     return
 
 
@@ -111,7 +116,7 @@ def test_histories_are_linearizable(region: Region, tmp_path: Path) -> None:
     for node in region.nodes:
         with node.connect() as client:
             assert all(recorder.send(node, client, group, read_all(group)) for group in list(recorder.histories))
-    unknown = sum(operation.results is None for history in recorder.histories.values() for operation in history)
+    unknown = recorder.unknown.total()
     illegal = illegal_keys(recorder.histories, tmp_path / "histories.json")
     print(f"{recorder.answered} replies and {unknown} unknown outcomes in {len(recorder.histories)} histories")
     assert not illegal, f"see {tmp_path / 'histories.json'}"
