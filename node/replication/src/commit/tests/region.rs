@@ -336,7 +336,7 @@ impl Region {
         if values.iter().any(|written| *written != BOTH_KEYS) {
             self.reader.saw_old_value_after_commit |= self.reader.saw_new_value || self.is_answered;
             if self.submitted.is_some_and(|(number, _)| self.leased.number > number) {
-                // The client relies on that value in a write of its own, which a majority syncs if it must.
+                // The client bases a write on that value. Under `SYNCED`, a majority syncs that write.
                 self.reader.saw_old_value_in_later_set = true;
                 self.leased.members.clone().iter().take(2).for_each(|member| self.sync(member.0));
             }
