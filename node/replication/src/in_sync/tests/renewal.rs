@@ -26,16 +26,14 @@ fn a_requested_set_has_the_same_members_and_the_requested_number() {
 
 #[test]
 fn only_pinned_partitions_need_a_new_set_to_move() {
-    for is_pinned in [false, true] {
+    for pinned in [None, Some(1), Some(2)] {
         let mut region = Region::new(3, false);
-        if is_pinned {
-            region.handle(2, Input::PinOwners);
-        }
+        pinned.into_iter().for_each(|id| region.handle(id, Input::PinOwners));
         let before = run(&mut region);
         region.handle(1, Input::Serving(false));
-        region.deliver_while(|_, _, _| true);
-        assert_eq!(region.node(2).machine.set().number > before, is_pinned);
-        run(&mut region);
+        // The others learn of the withdrawn claim only with their next lease.
+        assert_eq!(region.node(1).machine.set().number > before, pinned == Some(1));
+        assert_eq!(run(&mut region) > before, pinned.is_some());
         assert_eq!(region.owners(), [2]);
     }
 }
