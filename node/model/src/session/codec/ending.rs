@@ -9,10 +9,10 @@
 
 use bytes::Bytes;
 
-use super::header::{REVOKED_FLAG, is_revocation};
+use super::header::{REVOKED_FLAG, prefix_flags};
 use crate::session::varint::{read_varint, write_varint};
 
-/// No record has this version. The prefix repeats the revoked flag, by which replication sets priorities.
+/// No record has this version.
 const PREFIX_FLAGS: u8 = 0xf0;
 
 /// What a log entry says about the record that it was applied to.
@@ -29,7 +29,7 @@ impl<'e> EndingPrefix<'e> {
     #[must_use]
     pub fn prepend_to(&self, fragment: &[u8]) -> Bytes {
         let mut out = Vec::with_capacity(fragment.len() + self.principal.len() + self.replaced.len() + 5);
-        out.push(prefix_flags(fragment));
+        out.push(prefix_flags(PREFIX_FLAGS, fragment));
         for field in [self.principal.as_bytes(), &self.replaced] {
             write_varint(&mut out, field.len() as u64);
             out.extend_from_slice(field);
@@ -45,7 +45,8 @@ impl<'e> EndingPrefix<'e> {
             entry.split_first().filter(|(flags, _)| **flags & !REVOKED_FLAG == PREFIX_FLAGS)?;
         let principal = str::from_utf8(read_field(&mut rest)?).ok()?;
         let replaced = entry.slice_ref(read_field(&mut rest)?);
-        (*flags == prefix_flags(rest)).then(|| (Self { principal, replaced }, entry.slice_ref(rest)))
+        (*flags == prefix_flags(PREFIX_FLAGS, rest))
+            .then(|| (Self { principal, replaced }, entry.slice_ref(rest)))
     }
 }
 
@@ -54,15 +55,12 @@ fn read_field<'e>(rest: &mut &'e [u8]) -> Option<&'e [u8]> {
     rest.split_off(..length)
 }
 
-fn prefix_flags(fragment: &[u8]) -> u8 {
-    if is_revocation(fragment) { PREFIX_FLAGS | REVOKED_FLAG } else { PREFIX_FLAGS }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::session::codec::header::is_revocation;
 
     proptest! {
         #[test]

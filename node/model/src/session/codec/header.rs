@@ -78,6 +78,11 @@ pub fn is_revocation(record: &[u8]) -> bool {
     record.first().is_some_and(|flags| flags & REVOKED_FLAG != 0)
 }
 
+/// Returns the first byte of a log entry's prefix. It repeats the revoked flag, by which replication sets priorities.
+pub(super) fn prefix_flags(flags: u8, fragment: &[u8]) -> u8 {
+    if is_revocation(fragment) { flags | REVOKED_FLAG } else { flags }
+}
+
 pub(super) fn write_header(out: &mut RecordWriter, header: &RecordHeader<'_>, origins: &OriginTable) {
     let RecordHeader { is_revoked, has_full_session_state, .. } = *header;
     let lifetime_ms = header.absolute_deadline_ms.wrapping_sub(header.creation_timestamp.wall_ms());

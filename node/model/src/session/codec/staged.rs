@@ -11,11 +11,11 @@
 
 use bytes::Bytes;
 
-use super::header::{REVOKED_FLAG, is_revocation};
+use super::header::{REVOKED_FLAG, prefix_flags};
 use crate::session::varint::{read_varint, write_varint};
 use crate::session::{Dot, Origin, ReplicaId};
 
-/// No record has this version. The prefix repeats the revoked flag, by which replication sets priorities.
+/// No record has this version.
 const PREFIX_FLAGS: u8 = 0xe0;
 
 /// The content of a log entry that only reserves its dot. No node has the replica ID 0.
@@ -25,7 +25,7 @@ pub const DOT_RESERVATION: &[u8] = &[PREFIX_FLAGS, 0];
 #[must_use]
 pub fn prepend_reserved_dot(Dot { origin, seq }: Dot, fragment: &[u8]) -> Bytes {
     let mut out = Vec::with_capacity(fragment.len() + 16);
-    out.push(prefix_flags(fragment));
+    out.push(prefix_flags(PREFIX_FLAGS, fragment));
     for number in [origin.replica.0.into(), origin.incarnation.into(), seq] {
         write_varint(&mut out, number);
     }
@@ -41,11 +41,7 @@ pub fn split_reserved_dot(entry: &Bytes) -> Option<(Dot, Bytes)> {
     let replica = ReplicaId(read_varint(&mut rest).ok()?.try_into().ok()?);
     let incarnation = read_varint(&mut rest).ok()?.try_into().ok()?;
     let dot = Dot { origin: Origin { replica, incarnation }, seq: read_varint(&mut rest).ok()? };
-    (*flags == prefix_flags(rest)).then(|| (dot, entry.slice_ref(rest)))
-}
-
-fn prefix_flags(fragment: &[u8]) -> u8 {
-    if is_revocation(fragment) { PREFIX_FLAGS | REVOKED_FLAG } else { PREFIX_FLAGS }
+    (*flags == prefix_flags(PREFIX_FLAGS, rest)).then(|| (dot, entry.slice_ref(rest)))
 }
 
 #[cfg(test)]
@@ -53,6 +49,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::session::codec::header::is_revocation;
 
     proptest! {
         #[test]
