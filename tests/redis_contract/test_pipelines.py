@@ -82,10 +82,11 @@ def test_commands_of_a_block_are_counted_at_the_clients_node(cluster):
     [
         lambda key, value: [("MULTI",), ("SET", key, value), ("EXEC",)],
         lambda key, value: [("EVAL", "return redis.call('SET', KEYS[1], ARGV[1])", 1, key, value)],
+        lambda key, value: [("SET", key, value)],
     ],
-    ids=["multi", "script"],
+    ids=["multi", "script", "command"],
 )
-def test_release_of_a_lock_does_not_overtake_a_block(cluster, stack, write):
+def test_release_of_a_lock_does_not_overtake_a_write(cluster, stack, write):
     holder, busy, reader = (stack.enter_context(cluster.nodes[0].connect()) for _ in range(3))
     for index in range(10):
         data, lock = f"guarded:{index}", f"guard:{index}"
@@ -97,3 +98,18 @@ def test_release_of_a_lock_does_not_overtake_a_block(cluster, stack, write):
         wait_until("the lock is released", lambda lock=lock: reader("EXISTS", lock) == 0, interval=0)
         assert reader("GET", data) == b"new"
         assert ([holder.read() for _ in commands][-1], busy.read()) == (1, None)
+
+
+def test_read_does_not_overtake_the_acquisition_of_a_lock(cluster, stack):
+    waiter, holder = (stack.enter_context(cluster.nodes[0].connect()) for _ in range(2))
+    release = "for _ = 1, 2000000 do end redis.call('SET', KEYS[1], 'new') return redis.call('DEL', KEYS[2])"
+    outcomes = set()
+    for index in range(10):
+        data, lock = f"handed:{index}", f"handover:{index}"
+        assert holder("MSET", data, "old", lock, 1) == "OK"
+        holder.send([("EVAL", release, 2, data, lock)])
+        attempt = [("SET", lock, 2, "NX"), ("GET", data)]
+        while (replies := waiter.pipeline(attempt))[0] is None:
+            pass
+        outcomes.add((*replies, holder.read()))
+    assert outcomes == {("OK", b"new", 1)}

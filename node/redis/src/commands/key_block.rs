@@ -12,7 +12,7 @@ use sojourn_service::service::keys::{KeyRequestContext, RedisKeyAccessMode, Redi
 
 use super::table::KeyPositions;
 use super::{
-    Args, Command, CommandKind, KeyCommandReply, QueuedCommand, args_as_byte_slices, requests_delete,
+    Access, Args, Command, CommandKind, KeyCommandReply, QueuedCommand, args_as_byte_slices, requests_delete,
 };
 use crate::client::SharedServerState;
 use crate::keyspace::{Transaction, WritePlanner};
@@ -115,6 +115,10 @@ impl KeyBlock {
 
     pub(crate) fn is_multi(&self) -> bool {
         self.command.name == "exec"
+    }
+
+    pub(crate) fn order(&self) -> Access {
+        if self.is_multi() { Access::Multi } else { Access::Script }
     }
 
     pub(crate) fn argument_bytes(&self) -> usize {

@@ -10,6 +10,7 @@ mod key_block;
 mod keys;
 mod migration;
 mod multi;
+mod ordering;
 mod pubsub;
 mod ranges;
 mod scripts;
@@ -27,6 +28,7 @@ pub(super) use info::startup_info_reply;
 pub(super) use key_block::{KeyBlock, key_position};
 pub(super) use keys::requests_delete;
 pub(super) use multi::MultiExecState;
+pub(super) use ordering::Access;
 pub(super) use scripts::TransactionRunner;
 pub(super) use table::{COMMANDS, Command, CommandKind, KeyCommand};
 

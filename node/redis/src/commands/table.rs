@@ -13,7 +13,7 @@ use sojourn_service::service::keys::{KeyRequestContext, RedisKeyAccessMode, Redi
 
 use self::KeyPositions::{AllArguments, FirstArgument, KeyValuePairs};
 use super::arguments::{escape_for_error_message, wrong_arity_error};
-use super::{Args, KeyCommandResult, hashes, keys, migration, ranges, sets, sorted_sets, strings};
+use super::{Access, Args, KeyCommandResult, hashes, keys, migration, ranges, sets, sorted_sets, strings};
 use crate::error::{CommandResult, fail_with_reply};
 use crate::keyspace::{MemberScope, Transaction, WritePlanner, is_expiration_set};
 use crate::protocol::ProtocolVersion;
@@ -35,17 +35,19 @@ const ALL_MEMBERS: ScopeOfArguments = |_| MemberScope::All;
 /// often come first.
 pub(crate) static COMMANDS: &[CommandSpec] = &[
     key_command_spec("get", 2, READ_ACCESS, FirstArgument, strings::get),
-    key_command_spec("set", -3, WRITE_ACCESS, FirstArgument, strings::set),
-    key_command_spec("expire", -3, WRITE_ACCESS, FirstArgument, keys::expire),
+    key_command_spec("set", -3, WRITE_ACCESS, FirstArgument, strings::set).ordered_as(Access::Acquire),
+    key_command_spec("expire", -3, WRITE_ACCESS, FirstArgument, keys::expire).ordered_as(Access::TtlChange),
     key_command_spec("setex", 4, WRITE_ACCESS, FirstArgument, strings::setex),
     logout_command_spec("del", -2, AllArguments, keys::del),
     key_command_spec("exists", -2, READ_ACCESS, AllArguments, keys::exists),
     key_command_spec("hgetall", 2, READ_ACCESS, FirstArgument, hashes::hgetall),
     key_command_spec("psetex", 4, WRITE_ACCESS, FirstArgument, strings::psetex),
-    key_command_spec("setnx", 3, WRITE_ACCESS, FirstArgument, strings::setnx),
+    key_command_spec("setnx", 3, WRITE_ACCESS, FirstArgument, strings::setnx).ordered_as(Access::Acquire),
     key_command_spec("getset", 3, WRITE_ACCESS, FirstArgument, strings::getset),
-    key_command_spec("getdel", 2, READ_WRITE_ACCESS, FirstArgument, strings::getdel),
-    key_command_spec("getex", -2, READ_WRITE_ACCESS, FirstArgument, strings::getex),
+    key_command_spec("getdel", 2, READ_WRITE_ACCESS, FirstArgument, strings::getdel)
+        .ordered_as(Access::Release),
+    key_command_spec("getex", -2, READ_WRITE_ACCESS, FirstArgument, strings::getex)
+        .ordered_as(Access::TtlChange),
     key_command_spec("mget", -2, READ_ACCESS, AllArguments, strings::mget),
     key_command_spec("mset", -3, WRITE_ACCESS, KeyValuePairs, strings::mset),
     key_command_spec("msetnx", -3, WRITE_ACCESS, KeyValuePairs, strings::msetnx),
@@ -78,7 +80,7 @@ pub(crate) static COMMANDS: &[CommandSpec] = &[
     logout_command_spec("unlink", -2, AllArguments, keys::del),
     key_command_spec("touch", -2, READ_ACCESS, AllArguments, keys::exists),
     key_command_spec("type", 2, READ_ACCESS, FirstArgument, keys::run_type_command),
-    key_command_spec("pexpire", -3, WRITE_ACCESS, FirstArgument, keys::pexpire),
+    key_command_spec("pexpire", -3, WRITE_ACCESS, FirstArgument, keys::pexpire).ordered_as(Access::TtlChange),
     key_command_spec("expireat", -3, WRITE_ACCESS, FirstArgument, keys::expireat),
     key_command_spec("pexpireat", -3, WRITE_ACCESS, FirstArgument, keys::pexpireat),
     key_command_spec("persist", 2, WRITE_ACCESS, FirstArgument, keys::persist),
@@ -159,6 +161,13 @@ impl CommandSpec {
         }
         self
     }
+
+    const fn ordered_as(mut self, order: Access) -> Self {
+        if let CommandKind::KeyCommand(command) = &mut self.kind {
+            command.order = order;
+        }
+        self
+    }
 }
 
 pub(crate) enum CommandKind {
@@ -185,6 +194,8 @@ pub(crate) struct KeyCommand {
     pub(crate) key_positions: KeyPositions,
     /// Whether the command is still admitted when other requests have exhausted a limit.
     is_logout: bool,
+    /// The strictest order that the command can need in a pipeline.
+    order: Access,
     scope: Option<ScopeOfArguments>,
     handler: KeyCommandHandler,
 }
@@ -208,7 +219,8 @@ const fn key_command_spec(
     key_positions: KeyPositions,
     handler: KeyCommandHandler,
 ) -> CommandSpec {
-    let command = KeyCommand { access, key_positions, is_logout: false, scope: None, handler };
+    let order = if access.may_write { Access::Command } else { Access::Read };
+    let command = KeyCommand { access, key_positions, is_logout: false, order, scope: None, handler };
     CommandSpec { name, arity, kind: CommandKind::KeyCommand(command) }
 }
 
@@ -218,7 +230,14 @@ const fn logout_command_spec(
     key_positions: KeyPositions,
     handler: KeyCommandHandler,
 ) -> CommandSpec {
-    let command = KeyCommand { access: WRITE_ACCESS, key_positions, is_logout: true, scope: None, handler };
+    let command = KeyCommand {
+        access: WRITE_ACCESS,
+        key_positions,
+        is_logout: true,
+        order: Access::Release,
+        scope: None,
+        handler,
+    };
     CommandSpec { name, arity, kind: CommandKind::KeyCommand(command) }
 }
 
@@ -325,6 +344,22 @@ impl KeyCommand {
             name => matches!(name, "append" | "setrange" | "incr" | "decr" | "incrby" | "decrby"),
         };
         RedisKeyAccessMode { needs_locks: self.access.needs_locks || reads_deadline, ..self.access }
+    }
+
+    /// Returns how the command is ordered in a pipeline. `is_session` recognizes the keys whose deletes are logouts.
+    #[inline]
+    pub(crate) fn order_for(
+        &self,
+        command: Command,
+        args: Args<'_>,
+        is_session: impl Fn(&[u8]) -> bool,
+    ) -> Access {
+        let has_nx = || args[3..].iter().any(|option| option.eq_ignore_ascii_case(b"nx"));
+        match self.order {
+            Access::Acquire if command.name == "set" && !has_nx() => Access::Command,
+            Access::Release if self.key_names(args).all(is_session) => Access::Command,
+            order => order,
+        }
     }
 
     /// Returns the access control role that a client needs in order to run the command: `app` if the command

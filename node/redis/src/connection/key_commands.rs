@@ -7,17 +7,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use smallvec::SmallVec;
 use sojourn_base::telemetry::CommandCountBatch;
+use sojourn_config::WriteAfterDeleteRule;
 use sojourn_model::session::Key;
 use sojourn_service::access::Role;
 use sojourn_service::service::RequestPermit;
 use sojourn_service::service::keys::{PREFETCH_BATCH_SIZE, RedisFastPathContext};
 
 use super::Connection;
-use super::pipeline::{Access, ReplyPipeline};
+use super::pipeline::ReplyPipeline;
 use super::request::{OwnedRequest, attempt_on_key};
 use super::waiting_command::WaitingCommand;
 use crate::client::ClientContext;
-use crate::commands::{Args, Command, KeyBlock, KeyCommand, MultiExecState};
+use crate::commands::{Access, Args, Command, KeyBlock, KeyCommand, MultiExecState};
 use crate::protocol::{CommandReader, ProtocolVersion, RawCommand, Reply};
 
 /// How long a connection starts commands before other connections get their turn. It bounds how long a client
@@ -39,7 +40,24 @@ pub(super) enum ActionAfterCommandBatch {
 pub(super) struct KeyCommandInvocation<'a> {
     pub(super) command: Command,
     pub(super) key_command: &'static KeyCommand,
+    pub(super) order: Access,
     pub(super) args: Args<'a>,
+}
+
+impl<'a> KeyCommandInvocation<'a> {
+    #[inline]
+    fn new(
+        client: &ClientContext,
+        command: Command,
+        key_command: &'static KeyCommand,
+        args: Args<'a>,
+    ) -> Self {
+        let is_session = |name: &[u8]| {
+            client.server_state.key_rules.load().prefixes.write_after_delete_rule(name)
+                != WriteAfterDeleteRule::Always
+        };
+        Self { command, key_command, order: key_command.order_for(command, args, is_session), args }
+    }
 }
 
 /// A single-key command whose arguments are still in the receive buffer.
@@ -128,19 +146,16 @@ impl Connection {
                 group.iter().map(|received| (received.storage_key, received.key_command.access.may_write)),
             );
             for &BufferedCommand { storage_key, command, key_command, raw_command } in &group {
-                if self
-                    .pipeline
-                    .has_conflicting_command(&[storage_key], Access::of_command(command, key_command))
-                {
+                args.clear();
+                raw_command.iter().for_each(|part| args.push(part));
+                let request = KeyCommandInvocation::new(&self.client_context, command, key_command, &args);
+                if self.pipeline.has_conflicting_command(&[storage_key], request.order) {
                     break 'burst if started == 0 {
                         ActionAfterCommandBatch::DispatchSingleCommand
                     } else {
                         ActionAfterCommandBatch::ContinueCommandLoop
                     };
                 }
-                args.clear();
-                raw_command.iter().for_each(|part| args.push(part));
-                let request = KeyCommandInvocation { command, key_command, args: &args };
                 start_single_key_command(
                     &self.client_context,
                     &mut self.pipeline,
@@ -173,11 +188,10 @@ impl Connection {
         let mut keys: SmallVec<[Key; 1]> =
             key_command.key_names(args).map(|name| service.record_key(client.namespace(), name)).collect();
         keys.sort_unstable();
-        let access = Access::of_command(command, key_command);
-        self.pipeline.wait_for_preceding_writes(service, access).await;
-        let request = KeyCommandInvocation { command, key_command, args };
+        let request = KeyCommandInvocation::new(client, command, key_command, args);
+        self.pipeline.wait_for_preceding_writes(service, request.order).await;
         if let [key] = keys[..]
-            && !self.pipeline.has_conflicting_command(&keys, access)
+            && !self.pipeline.has_conflicting_command(&keys, request.order)
             && let Some(mut batch) = service.begin_batch(client.namespace())
         {
             let mut tally = service.counters().redis().start_command_count_batch();
@@ -225,7 +239,7 @@ impl Connection {
         if block.is_multi() {
             self.multi_exec_state = MultiExecState::default();
         }
-        let access = if block.is_multi() { Access::Multi } else { Access::Script };
+        let access = block.order();
         self.pipeline.wait_for_preceding_writes(&server.key_service, access).await;
         let span = server.key_service.start_span(command.name_for_audit_log(), "");
         let permit = match span.in_scope(|| client.acquire_permit(command.name_for_audit_log(), Role::Read)) {
@@ -271,7 +285,7 @@ fn start_single_key_command(
     key: Key,
     request: KeyCommandInvocation<'_>,
 ) {
-    let KeyCommandInvocation { command, key_command, args } = request;
+    let KeyCommandInvocation { command, key_command, order, args } = request;
     let reply_start = pipeline.staged_replies.len();
     let span = client.server_state.key_service.start_span(command.name_for_audit_log(), "");
     let entered = span.enter();
@@ -305,6 +319,10 @@ fn start_single_key_command(
     drop(entered);
     pipeline.unacknowledged_writes.add_span(span);
     tally.record_call(command.table_index, Reply::is_encoded_error(&pipeline.staged_replies[reply_start..]));
+    if order == Access::Release {
+        // Otherwise, the next delete would wait for this one.
+        pipeline.queue_latest_replies_of(order, &client.server_state.key_service);
+    }
 }
 
 /// Runs the command and appends its reply if it is a small TTL refresh. Returns whether it was one.
@@ -315,7 +333,7 @@ fn try_lazy_refresh(
     version: ProtocolVersion,
     (batch, permit): (&mut RedisFastPathContext<'_>, &RequestPermit<'_>),
     key: Key,
-    KeyCommandInvocation { command, key_command, args }: KeyCommandInvocation<'_>,
+    KeyCommandInvocation { command, key_command, args, .. }: KeyCommandInvocation<'_>,
 ) -> bool {
     if !matches!((command.name, args.len()), ("expire" | "pexpire", 3) | ("getex", 4)) {
         return false;

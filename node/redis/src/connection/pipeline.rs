@@ -12,7 +12,7 @@ use sojourn_model::session::Key;
 use sojourn_service::service::keys::{RedisKeyService, UnacknowledgedWrites};
 use tokio::sync::oneshot;
 
-use crate::commands::{Command, KeyCommand};
+use crate::commands::Access;
 
 /// The maximum number of reply segments that one connection can queue. A segment contains the replies of one
 /// or more consecutive commands.
@@ -44,41 +44,6 @@ pub(super) struct EncodedReplies {
     /// Counts a reply that another task has produced, for as long as it is queued. The connection cannot do that
     /// itself while it waits for other commands.
     pub(super) charge: Option<BufferMemoryGuard>,
-}
-
-/// How a request is ordered among its connection's other requests. A write waits for all requests on its keys, and a read
-/// for the writes to them. Writes to different keys also wait for each other, unless they are two commands or two scripts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Access {
-    #[default]
-    Read,
-    /// It is ordered only on its key, because libraries send one with every request.
-    TtlChange,
-    Command,
-    Script,
-    Multi,
-}
-
-impl Access {
-    #[inline]
-    pub(super) fn of_command(command: Command, key_command: &KeyCommand) -> Self {
-        match command.name {
-            _ if !key_command.access.may_write => Self::Read,
-            "expire" | "pexpire" | "getex" => Self::TtlChange,
-            _ => Self::Command,
-        }
-    }
-
-    pub(super) fn is_write(self) -> bool {
-        self != Self::Read
-    }
-
-    fn is_ordered_across_keys_with(self, other: Self) -> bool {
-        match (self, other) {
-            (Self::Read | Self::TtlChange, _) | (_, Self::Read | Self::TtlChange) => false,
-            _ => self != other || self == Self::Multi,
-        }
-    }
 }
 
 /// The keys that an in-flight command uses, and how.
@@ -198,19 +163,22 @@ impl ReplyPipeline {
 
     #[inline]
     pub(super) fn has_conflicting_command(&self, keys: &[Key], access: Access) -> bool {
-        self.queued_segments.iter().map(|segment| &segment.keys_used_by_running_command).any(|running| {
-            running.conflicts_with(keys, access.is_write())
-                || running.access.is_ordered_across_keys_with(access)
-        })
+        let has_staged_write = access == Access::Release && !self.unacknowledged_writes.is_empty();
+        has_staged_write
+            || self.queued_segments.iter().map(|segment| &segment.keys_used_by_running_command).any(
+                |running| {
+                    running.conflicts_with(keys, access.is_write()) || running.access.must_precede(access)
+                },
+            )
     }
 
     /// Waits for the writes to any keys that a new request must not overtake.
     pub(super) async fn wait_for_preceding_writes(&mut self, service: &Arc<RedisKeyService>, access: Access) {
-        if Access::Command.is_ordered_across_keys_with(access) {
+        if Access::Command.must_precede(access) {
             self.queue_latest_replies_for_sending(service);
         }
         for segment in &mut self.queued_segments {
-            if segment.keys_used_by_running_command.access.is_ordered_across_keys_with(access) {
+            if segment.keys_used_by_running_command.access.must_precede(access) {
                 segment.wait_until_complete(&mut self.queued_reply_bytes).await;
             }
         }

@@ -12,9 +12,10 @@ use sojourn_service::service::keys::{
 };
 
 use super::key_commands::KeyCommandInvocation;
-use super::pipeline::Access;
 use crate::client::{ClientContext, WatchedKeyVersions};
-use crate::commands::{AtomicBlock, Command, KeyBlock, KeyCommand, args_as_byte_slices, requests_delete};
+use crate::commands::{
+    Access, AtomicBlock, Command, KeyBlock, KeyCommand, args_as_byte_slices, requests_delete,
+};
 use crate::error::CommandResult;
 use crate::forwarded::FORWARDED_COMMAND_BYTES_MAX;
 use crate::keyspace::{Transaction, WritePlanner};
@@ -32,15 +33,15 @@ pub(super) type Wait = Option<RedisSlowPathReason>;
 type Destination<'a> = (&'a mut Vec<u8>, &'a mut UnacknowledgedWrites);
 
 pub(super) enum OwnedRequest {
-    Command { command: Command, key_command: &'static KeyCommand, parts: Vec<Bytes> },
+    Command { command: Command, key_command: &'static KeyCommand, order: Access, parts: Vec<Bytes> },
     Block(KeyBlock),
 }
 
 impl From<KeyCommandInvocation<'_>> for OwnedRequest {
-    fn from(KeyCommandInvocation { command, key_command, args }: KeyCommandInvocation<'_>) -> Self {
+    fn from(KeyCommandInvocation { command, key_command, order, args }: KeyCommandInvocation<'_>) -> Self {
         let mut buffer = Bytes::from(args.concat());
         let parts = args.iter().map(|part| buffer.split_to(part.len())).collect();
-        Self::Command { command, key_command, parts }
+        Self::Command { command, key_command, order, parts }
     }
 }
 
@@ -78,9 +79,8 @@ pub(super) fn attempt_on_key(
 impl OwnedRequest {
     pub(super) fn access(&self) -> Access {
         match self {
-            Self::Command { command, key_command, .. } => Access::of_command(*command, key_command),
-            Self::Block(block) if block.is_multi() => Access::Multi,
-            Self::Block(_) => Access::Script,
+            Self::Command { order, .. } => *order,
+            Self::Block(block) => block.order(),
         }
     }
 
@@ -114,7 +114,7 @@ impl OwnedRequest {
         let guards = (batch, permit);
         let destination = (&mut *output, unacknowledged);
         match self {
-            Self::Command { command, key_command, parts } => {
+            Self::Command { command, key_command, parts, .. } => {
                 let args = args_as_byte_slices(parts);
                 let target = (key, key_command.access_for(*command, &args));
                 attempt_on_key(client, version, guards, target, destination, |state, planner, output| {
@@ -169,9 +169,10 @@ impl OwnedRequest {
         wait: Wait,
     ) -> (Reply, Option<BlockCounts>) {
         match self {
-            Self::Command { command, key_command, parts } => {
+            Self::Command { command, key_command, order, parts } => {
                 let args = args_as_byte_slices(parts);
-                let request = KeyCommandInvocation { command: *command, key_command, args: &args };
+                let request =
+                    KeyCommandInvocation { command: *command, key_command, order: *order, args: &args };
                 let outcome = run_command(client, permit, request, wait).await;
                 (outcome.unwrap_or_else(Some).unwrap_or(Reply::Nil), None)
             }
@@ -211,7 +212,7 @@ impl OwnedRequest {
 async fn run_command(
     client: &ClientContext,
     permit: &RequestPermit<'_>,
-    KeyCommandInvocation { command, key_command, args }: KeyCommandInvocation<'_>,
+    KeyCommandInvocation { command, key_command, args, .. }: KeyCommandInvocation<'_>,
     wait: Wait,
 ) -> CommandResult<Option<Reply>> {
     if key_command.may_use_shards(command, args)
