@@ -279,6 +279,9 @@ async fn run_maintenance_loop(shared: Arc<SharedServerState>, stopping: Cancella
     let mut partitioned_at = None;
     while stopping.run_until_cancelled(tokio::time::sleep(MAINTENANCE_INTERVAL)).await.is_some() {
         shared.pubsub_broker.advance_timers();
+        if !shared.is_ready() {
+            shared.pubsub_broker.assume_remote_subscribers();
+        }
         let families = shared.created_key_counts_by_prefix.lock().most_common_prefixes();
         shared.key_service.counters().redis().set_prefixes_without_logout_protection(families);
         if shared.created_key_counts_by_prefix.lock().has_cached_sessions {

@@ -92,7 +92,16 @@ struct RecentKeyExpiryNotifications {
 
 impl PubSubBroker {
     pub(super) fn new(replication: Arc<Replication>) -> Self {
-        Self { replication: Some(replication), ..Self::default() }
+        let broker = Self { replication: Some(replication), ..Self::default() };
+        broker.assume_remote_subscribers();
+        broker
+    }
+
+    /// Broadcasts messages until every other node has had time to announce its subscribers. Call this while announcements
+    /// may not reach this node.
+    pub(super) fn assume_remote_subscribers(&self) {
+        self.ticks_until_remote_subscribers_expire
+            .fetch_max(TIMER_TICKS_BETWEEN_ANNOUNCEMENTS * 3 / 2, Ordering::Relaxed);
     }
 
     /// Returns whether no node is known to have a subscriber. In that case, keyspace notifications do not
