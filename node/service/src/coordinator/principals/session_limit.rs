@@ -1,5 +1,7 @@
 //! Enforces the limit on a principal's sessions. Only sessions that may still be in use count toward it.
 
+use std::collections::BTreeSet;
+
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::directory::{NamespacePolicy, SessionLimitAction, SessionListEntry};
 use sojourn_model::session::Key;
@@ -57,15 +59,7 @@ impl RequestCoordinator {
         }
         let mut others = self.load_listed_sessions(name).await?;
         others.retain(|entry| entry.key != key);
-        let kept_max = policy.sessions_max() - 1;
-        let excess = self.find_excess(name, &others, kept_max, |_, state| Usage::of(state), deadline).await?;
-        let active_count = excess.iter().filter(|(_, state)| Usage::of(state) == Usage::Active).count();
-        if active_count > 0 && policy.session_limit_action() == SessionLimitAction::Refuse {
-            let message = "the principal has reached the session limit of the namespace's policy";
-            let failure =
-                Failure::new(Reason::TooManySessions, message).with_metadata("limit", policy.sessions_max());
-            return Err(failure.with_metadata("actual", policy.sessions_max() + active_count));
-        }
+        let excess = self.find_excess_for_logins(name, &others, 1, policy, deadline).await?;
         // These are not in use, and could otherwise outrank the new login.
         let (unused, active): (Vec<_>, Vec<_>) = excess.into_iter().partition(|(_, state)| {
             state.is_gone() || policy.session_limit_action() == SessionLimitAction::Refuse
@@ -76,6 +70,46 @@ impl RequestCoordinator {
             principal: name.principal.to_owned(),
             entries: active.into_iter().map(|(entry, _)| entry.clone()).collect(),
         }))
+    }
+
+    /// Fails if the policy rejects any of `login_count` logins of one transaction, which overwrites or deletes the keys
+    /// `written`. Their owners would each check one login, and miss the others.
+    pub(crate) async fn check_room_for_logins(
+        &self,
+        name: PrincipalName<'_>,
+        login_count: usize,
+        written: &BTreeSet<Key>,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let policy = self.load_policy(name.namespace).await?;
+        if policy.sessions_max() == 0 || policy.session_limit_action() != SessionLimitAction::Refuse {
+            return Ok(());
+        }
+        let mut others = self.load_listed_sessions(name).await?;
+        others.retain(|entry| !written.contains(&entry.key));
+        self.find_excess_for_logins(name, &others, login_count, &policy, deadline).await.map(drop)
+    }
+
+    /// Selects the sessions among `others` that must end for `login_count` more to fit, or fails if the policy rejects those.
+    async fn find_excess_for_logins<'a>(
+        &self,
+        name: PrincipalName<'_>,
+        others: &'a [SessionListEntry],
+        login_count: usize,
+        policy: &NamespacePolicy,
+        deadline: Deadline,
+    ) -> Result<Vec<Excess<'a>>, Failure> {
+        let kept_max = policy.sessions_max().saturating_sub(login_count);
+        let excess = self.find_excess(name, others, kept_max, |_, state| Usage::of(state), deadline).await?;
+        let active_count = excess.iter().filter(|(_, state)| Usage::of(state) == Usage::Active).count();
+        let actual = kept_max + active_count + login_count;
+        if actual > policy.sessions_max() && policy.session_limit_action() == SessionLimitAction::Refuse {
+            let message = "the principal has reached the session limit of the namespace's policy";
+            let failure =
+                Failure::new(Reason::TooManySessions, message).with_metadata("limit", policy.sessions_max());
+            return Err(failure.with_metadata("actual", actual));
+        }
+        Ok(excess)
     }
 
     /// A failure must not fail the login, which has taken effect. The sessions then end when they are next checked.
