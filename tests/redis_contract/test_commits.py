@@ -1,8 +1,14 @@
-"""A transaction stays whole when it is large, and when a flush races it."""
+"""A transaction stays whole when it is large, when a flush or a listing races it, and at a session limit."""
+
+import json
+import secrets
+from concurrent.futures import ThreadPoolExecutor
+from threading import Event
 
 import pytest
 
 from tests.support.cluster import Cluster
+from tests.support.resp import Error
 
 # The timeout leaves a busy machine enough time for the large transaction.
 SMALL_LINKS = 'replication.forward_bytes_max = "1MiB"\napi.call_timeout_default_ms = 25000\n'
@@ -25,3 +31,43 @@ def test_transaction_may_exceed_the_forwarding_limit_of_each_owner(binaries, sta
     with cluster.nodes[0].connect() as client:
         assert client("MSET", *(part for key in keys for part in (key, "x" * 400_000))) == "OK"
         assert set(client.pipeline([("STRLEN", key) for key in keys])) == {400_000}
+
+
+@pytest.mark.parametrize("cluster", ["one_node", "three_nodes", "five_nodes"], indirect=True)
+def test_listing_shows_each_renamed_key_once(cluster, stack):
+    is_done = Event()
+    chains = [f"chain-{index}" for index in range(4)]
+
+    def rename(chain, node):
+        with node.connect() as client:
+            step = 0
+            while not is_done.is_set():
+                assert client.pipeline([("SELECT", 7), ("RENAME", f"{chain}:{step}", f"{chain}:{step + 1}")])[1] == "OK"
+                step += 1
+            return step
+
+    readers = [stack.enter_context(node.connect()) for node in cluster.nodes]
+    assert {reader("SELECT", 7) for reader in readers} == {"OK"}
+    assert readers[0]("MSET", *(part for chain in chains for part in (f"{chain}:0", 1))) == "OK"
+    with ThreadPoolExecutor(len(chains)) as pool:
+        steps = pool.map(rename, chains, cluster.nodes * len(chains))
+        try:
+            for reader in (readers * 30)[:30]:
+                assert sorted(name.split(":")[0] for name in reader.text("KEYS", "*")) == chains
+                assert reader("DBSIZE") == len(chains)
+        finally:
+            is_done.set()
+    assert min(steps) > 0
+
+
+def test_session_limit_rejects_all_logins_of_a_transaction_or_none(binaries, stack, tmp_path):
+    cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=3)).start()
+    cluster.cli("policy", "set", "redis", "--sessions-max", "3", "--refuse", "--consistency", "all")
+    client = stack.enter_context(cluster.nodes[0].connect())
+    for user in range(10):
+        keys = [f"sess:{secrets.token_hex(16)}" for _ in range(4)]
+        pairs = [part for key in keys for part in (key, json.dumps({"passport": {"user": f"user-{user}"}}))]
+        assert isinstance(client("MSET", *pairs), Error)
+        assert client("EXISTS", *keys) == 0
+        # The rejected logins occupy no place.
+        assert (client("MSET", *pairs[2:]), client("EXISTS", *keys)) == ("OK", 3)

@@ -5,4 +5,6 @@ pub use crate::driver::ack_waiters::RegionAck;
 pub use crate::driver::commands::{
     CommandAccess, CommandCallback, CommandOutcome, ExecutedCommands, RedisCommandHandler,
 };
-pub use crate::driver::commits::{CommitObserver, CommitOutcome, INTENT_BYTES_MAX, StagedKeys};
+pub use crate::driver::commits::{
+    CommitKeys, CommitObserver, CommitOutcome, CommitWatch, INTENT_BYTES_MAX, StagedKeys,
+};

@@ -1,8 +1,10 @@
 //! Commands that operate on a whole database: `KEYS`, `SCAN`, `DBSIZE`, `FLUSHDB`, `FLUSHALL` and
 //! `SOJOURN.LISTED`.
 
+use bytes::Bytes;
 use sojourn_model::session::Key;
 use sojourn_service::access::Role;
+use sojourn_service::internal::ListingCorrection;
 use sojourn_service::service::{RequestPermit, SessionRequestService};
 
 use super::Args;
@@ -22,6 +24,9 @@ const KEYS_PER_REPLY_MAX: usize = 100_000;
 /// exactly only up to 53 bits.
 const SCAN_CURSOR_BITS: u32 = 53;
 
+/// A key's name, and its record key if that is known.
+type NamedKey = (Reply, Option<Key>);
+
 pub(super) fn are_valid_flush_options(options: Args<'_>) -> bool {
     matches!(options, [] | [_])
         && options.iter().all(|mode| matches!(uppercase_keyword(mode).as_ref(), "SYNC" | "ASYNC"))
@@ -36,9 +41,8 @@ impl ClientContext {
                 let keys = self
                     .server_state
                     .key_service
-                    .count_keys(&self.acquire_permit("DBSIZE", Role::Read)?)
-                    .await?
-                    .key_count();
+                    .count_keys_atomically(&self.acquire_permit("DBSIZE", Role::Read)?)
+                    .await?;
                 Ok(Reply::Integer(i64::try_from(keys).unwrap_or(i64::MAX)))
             }
             "sojourn.listed" => self.run_listed_command(args[1]).await,
@@ -90,24 +94,39 @@ impl ClientContext {
     }
 
     async fn list_all_keys(&self, permit: &RequestPermit<'_>, pattern: &[u8]) -> CommandResult {
+        let service = &self.server_state.key_service;
+        let listing = service.begin_listing(permit).await?;
         let mut keys = Vec::new();
+        let mut key_count = 0;
         let mut bytes = self.buffer_memory_account.track_memory(0);
-        let mut after = None;
-        loop {
-            let names;
-            (names, after) = self.scan_key_page(permit, pattern, after, SCAN_COUNT_MAX).await?;
-            bytes.resize(bytes.bytes() + names.iter().map(Reply::memory_bytes).sum::<usize>());
+        let mut add_matches = |keys: &mut Vec<NamedKey>, matches: Vec<NamedKey>| {
+            bytes.resize(bytes.bytes() + matches.iter().map(|(name, _)| name.memory_bytes()).sum::<usize>());
             check_reply_size(bytes.bytes())?;
-            keys.extend(names);
+            keys.extend(matches);
             if keys.len() > KEYS_PER_REPLY_MAX {
                 return fail_with_reply(format!(
                     "ERR KEYS returns at most {KEYS_PER_REPLY_MAX} keys; use SCAN"
                 ));
             }
+            Ok(())
+        };
+        let mut after = None;
+        loop {
+            let scanned = service.scan_keys(permit, after, SCAN_COUNT_MAX).await?;
+            after = scanned.next_cursor;
+            key_count += scanned.key_count();
+            let unnamed_count = scanned.keys_without_stored_name;
+            add_matches(&mut keys, self.match_key_names(pattern, unnamed_count, scanned.into_named_keys())?)?;
             if after.is_none() {
-                return Ok(Reply::Array(keys));
+                break;
             }
         }
+        if let Some(ListingCorrection { changed_keys, current }) = listing.finish(key_count, true).await? {
+            keys.retain(|(_, key)| key.is_none_or(|key| !changed_keys.contains(&key)));
+            let unnamed_count = current.keys_without_stored_name;
+            add_matches(&mut keys, self.match_key_names(pattern, unnamed_count, current.into_named_keys())?)?;
+        }
+        Ok(Reply::Array(keys.into_iter().map(|(name, _)| name).collect()))
     }
 
     async fn run_scan_command(&self, cursor: &[u8], options: Args<'_>) -> CommandResult {
@@ -128,38 +147,28 @@ impl ClientContext {
             }
         }
         let permit = self.acquire_permit("SCAN", Role::Export)?;
-        let list = async {
-            Ok(self
-                .scan_key_page(
-                    &permit,
-                    pattern,
-                    (cursor > 0).then(|| scan_cursor_to_storage_key(cursor)),
-                    count,
-                )
-                .await)
-        };
-        let (names, last) = SessionRequestService::run_audited(&permit, list).await??;
-        Ok(Reply::Array(vec![
-            Reply::bulk(last.map_or(0, storage_key_to_scan_cursor).to_string()),
-            Reply::Array(names),
-        ]))
+        let after = (cursor > 0).then(|| scan_cursor_to_storage_key(cursor));
+        let scan = self.server_state.key_service.scan_keys(&permit, after, count);
+        let scanned = SessionRequestService::run_audited(&permit, async { Ok(scan.await) }).await??;
+        let cursor = scanned.next_cursor.map_or(0, storage_key_to_scan_cursor);
+        let keys =
+            self.match_key_names(pattern, scanned.keys_without_stored_name, scanned.into_named_keys())?;
+        let names = keys.into_iter().map(|(name, _)| name);
+        Ok(Reply::Array(vec![Reply::bulk(cursor.to_string()), Reply::Array(names.collect())]))
     }
 
-    /// Scans up to `count` records, and returns the key names that match `pattern` and the position to resume
-    /// from.
+    /// Returns the keys whose names match `pattern`.
     ///
     /// Sojourn stores key names only for prefixes that are configured with `listed = true`. If the scan meets
     /// keys without a stored name and the pattern could match them, it fails instead of returning an
     /// incomplete list.
-    async fn scan_key_page(
+    fn match_key_names(
         &self,
-        permit: &RequestPermit<'_>,
         pattern: &[u8],
-        after: Option<Key>,
-        count: usize,
-    ) -> CommandResult<(Vec<Reply>, Option<Key>)> {
-        let scanned = self.server_state.key_service.scan_keys(permit, after, count).await?;
-        if scanned.keys_without_stored_name > 0
+        unnamed_count: u64,
+        keys: impl Iterator<Item = (Bytes, Option<Key>)>,
+    ) -> CommandResult<Vec<NamedKey>> {
+        if unnamed_count > 0
             && !self
                 .server_state
                 .key_rules
@@ -174,13 +183,13 @@ impl ClientContext {
         }
         let mut steps_left = GLOB_MATCH_STEPS_MAX;
         let mut names = Vec::new();
-        for name in scanned.key_names {
+        for (name, key) in keys {
             let Some(is_match) = glob_matches(pattern, &name, &mut steps_left) else {
                 return fail_with_reply("ERR the pattern takes too long to match");
             };
-            names.extend(is_match.then_some(Reply::BulkString(name)));
+            names.extend(is_match.then_some((Reply::BulkString(name), key)));
         }
-        Ok((names, scanned.next_cursor))
+        Ok(names)
     }
 }
 

@@ -3,6 +3,7 @@
 mod journal;
 mod publish;
 mod staged_keys;
+mod watch;
 pub(super) mod wire;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::journal::Journal;
 pub use self::staged_keys::StagedKeys;
+pub use self::watch::{CommitKeys, CommitWatch};
 pub use self::wire::INTENT_BYTES_MAX;
 use super::outgoing::PeerSendQueueItem;
 use super::{Replication, ReplicationContext, ReplicationDriverState};

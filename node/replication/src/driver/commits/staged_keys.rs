@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use sojourn_model::session::Key;
 use tokio::sync::Notify;
 
+use super::watch::{CommitWatch, Watches};
 use crate::commit::Intent;
 
 /// A request must check a key before it reads the record. It then either precedes the commit or follows all of it.
@@ -17,6 +18,7 @@ pub struct StagedKeys {
     has_keys: AtomicBool,
     intent_counts: RwLock<BTreeMap<Key, usize>>,
     unblocked: Notify,
+    watches: Mutex<Watches>,
 }
 
 impl StagedKeys {
@@ -37,10 +39,18 @@ impl StagedKeys {
         }
     }
 
+    /// Starts recording commits. Those that are staged now count as one.
+    pub fn watch(&self) -> CommitWatch {
+        let counts = self.intent_counts.read();
+        self.watches.lock().add(counts.keys().copied().collect())
+    }
+
     pub(super) fn block(&self, intent: &Intent) {
         let mut counts = self.intent_counts.write();
         intent.writes.iter().for_each(|write| *counts.entry(write.key).or_default() += 1);
         self.has_keys.store(true, Ordering::SeqCst);
+        // A reader that finds the commit in its watch must also find the keys blocked, so this comes last.
+        self.watches.lock().record(intent.writes.iter().map(|write| write.key));
     }
 
     pub(super) fn unblock(&self, intent: &Intent) {

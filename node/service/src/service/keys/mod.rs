@@ -19,7 +19,7 @@
 //! | `shards` | Finds the shards that a large collection has left behind. |
 //! | `scripts` | Shares the script cache within the region. |
 //! | `legacy` | Keys that were stored in data format 5. |
-//! | `scan`, `statistics`, `maintenance` | Operations on whole databases. |
+//! | `scan`, `listing`, `statistics`, `maintenance` | Operations on whole databases. |
 
 mod accounting;
 mod admission;
@@ -34,6 +34,7 @@ mod key_state;
 mod late_logins;
 mod legacy;
 mod limits;
+pub(crate) mod listing;
 mod locks;
 mod maintenance;
 mod moved_logins;

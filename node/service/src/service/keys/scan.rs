@@ -13,6 +13,7 @@ use super::owner_messages::{PartitionOwnerOperation, PartitionOwnerRequest, Part
 use super::shards::{EMPTY_HINT_SET, ROOT_LINK_SET};
 use super::{KEY_NAME_ATTRIBUTE, LiveRedisKey, RedisKeyService, RedisKeyStatus, wire};
 use crate::access::Role;
+use crate::coordinator::RedisKeyPolicy;
 use crate::service::RequestPermit;
 
 /// The maximum number of records that one scan operation examines.
@@ -21,6 +22,8 @@ const RECORDS_EXAMINED_PER_SCAN_MAX: usize = 1_024;
 const RECORDS_PER_SCAN_PAGE: usize = 128;
 /// The maximum number of partitions whose keys are counted concurrently.
 const CONCURRENT_PARTITION_SCANS_MAX: usize = 16;
+/// The maximum number of record keys in a [`ScanResult`].
+pub(super) const LISTED_KEYS_MAX: usize = 100_000;
 
 /// The result of scanning part of a namespace for live Redis keys: the names found, key counts, and a cursor
 /// for resuming the scan.
@@ -28,6 +31,8 @@ const CONCURRENT_PARTITION_SCANS_MAX: usize = 16;
 pub struct ScanResult {
     /// The stored key names, if the scan requested them.
     pub key_names: Vec<Bytes>,
+    /// The record keys of `key_names` if the scan requested those, and otherwise of all counted keys.
+    pub(super) record_keys: Vec<Key>,
     /// The number of keys under each rule for whether a deleted key may be written again, indexed by the
     /// rule's numeric tag. Each key counts toward the rule that applied at its creation. Index 0 counts keys
     /// with no recorded rule.
@@ -47,7 +52,16 @@ impl ScanResult {
         self.key_counts_by_after_delete_rule.iter().sum()
     }
 
+    /// Unstable. Returns each name with its record key. Nodes of the previous release report no record keys.
+    #[doc(hidden)]
+    pub fn into_named_keys(self) -> impl Iterator<Item = (Bytes, Option<Key>)> {
+        let is_complete = self.record_keys.len() == self.key_names.len();
+        let mut keys = self.record_keys.into_iter().filter(move |_| is_complete);
+        self.key_names.into_iter().map(move |name| (name, keys.next()))
+    }
+
     pub(super) fn merge_page(&mut self, next: Self) {
+        self.record_keys.extend(next.record_keys.into_iter().take(LISTED_KEYS_MAX - self.record_keys.len()));
         self.key_names.extend(next.key_names);
         self.key_counts_by_after_delete_rule
             .iter_mut()
@@ -181,20 +195,9 @@ impl RedisKeyService {
             for (key, record) in &page {
                 scanned.examined_record_count += 1;
                 scanned.next_cursor = Some(*key);
-                let record_view = SessionView::open(record, &coordinator.decode_limits)?;
-                if record_view.namespace() != namespace
-                    || !matches!(
-                        coordinator.load_key_status(*key, record, &policy, now_ms).await?,
-                        RedisKeyStatus::Live { .. }
-                    )
-                {
-                    continue;
-                }
-                name_bytes += add_key_to_scan_result(
-                    &mut scanned,
-                    LiveRedisKey { record_view, principal: "" },
-                    include_names,
-                )?;
+                name_bytes += self
+                    .scan_record((namespace, &policy), (*key, record), now_ms, include_names, &mut scanned)
+                    .await?;
                 if name_bytes >= GRPC_MESSAGE_TARGET_BYTES {
                     return Ok(scanned);
                 }
@@ -210,26 +213,40 @@ impl RedisKeyService {
         }
         Ok(scanned)
     }
-}
 
-/// Adds `key` to the counts in `scanned`, and also to the list of names if `include_names` is set. Ignores a
-/// shard, and a key that has no content. Returns the length of the added name, in bytes.
-fn add_key_to_scan_result(
-    scanned: &mut ScanResult,
-    mut key: LiveRedisKey<'_>,
-    include_names: bool,
-) -> Result<usize, Failure> {
-    let (is_visible, name) = inspect_key(&mut key.record_view)?;
-    if !is_visible {
-        return Ok(0);
+    /// Adds a record to the counts in `scanned`, and also to the names if `include_names` is set. Ignores whatever is no
+    /// visible key of the namespace. Returns the length of the added name, in bytes.
+    pub(super) async fn scan_record(
+        &self,
+        (namespace, policy): (&str, &RedisKeyPolicy),
+        (record_key, record): (Key, &Bytes),
+        now_ms: u64,
+        include_names: bool,
+        scanned: &mut ScanResult,
+    ) -> Result<usize, Failure> {
+        let record_view = SessionView::open(record, &self.coordinator.decode_limits)?;
+        if record_view.namespace() != namespace
+            || !matches!(
+                self.coordinator.load_key_status(record_key, record, policy, now_ms).await?,
+                RedisKeyStatus::Live { .. }
+            )
+        {
+            return Ok(0);
+        }
+        let mut key = LiveRedisKey { record_view, principal: "" };
+        let (is_visible, name) = inspect_key(&mut key.record_view)?;
+        if !is_visible {
+            return Ok(0);
+        }
+        scanned.key_counts_by_after_delete_rule
+            [usize::from(key.record_view.redis_after_delete_rule_code() & 3)] += 1;
+        scanned.keys_with_ttl_count += u64::from(key.expires_at_ms().is_some());
+        scanned.keys_without_stored_name += u64::from(name.is_none());
+        scanned.record_keys.extend((name.is_some() || !include_names).then_some(record_key));
+        let name = name.filter(|_| include_names);
+        scanned.key_names.extend(name.map(Bytes::copy_from_slice));
+        Ok(name.map_or(0, <[u8]>::len))
     }
-    scanned.key_counts_by_after_delete_rule
-        [usize::from(key.record_view.redis_after_delete_rule_code() & 3)] += 1;
-    scanned.keys_with_ttl_count += u64::from(key.expires_at_ms().is_some());
-    scanned.keys_without_stored_name += u64::from(name.is_none());
-    let name = name.filter(|_| include_names);
-    scanned.key_names.extend(name.map(Bytes::copy_from_slice));
-    Ok(name.map_or(0, <[u8]>::len))
 }
 
 /// Returns whether Redis clients see a live record as a key, and its stored name. They see neither a shard nor a

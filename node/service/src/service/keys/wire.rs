@@ -370,6 +370,7 @@ fn encode_response(response: Result<PartitionOwnerResponse, Failure>) -> pb::Key
         }
         Ok(PartitionOwnerResponse::ScanPage(ScanResult {
             key_names,
+            record_keys,
             key_counts_by_after_delete_rule,
             keys_without_stored_name,
             keys_with_ttl_count,
@@ -384,6 +385,7 @@ fn encode_response(response: Result<PartitionOwnerResponse, Failure>) -> pb::Key
                 expiring: keys_with_ttl_count,
                 examined: examined_record_count,
                 last: next_cursor,
+                record_keys: record_keys.iter().flat_map(|key| key.0).collect(),
             };
             pb::KeyResponse { scanned: Some(scanned), ..with_outcome(pb::KeyOutcome::Done) }
         }
@@ -421,11 +423,13 @@ pub(super) fn decode_response(
                 expiring: keys_with_ttl_count,
                 examined: examined_record_count,
                 last,
+                record_keys,
             } = response.scanned.ok_or_else(malformed_message_error)?;
             let key_counts_by_after_delete_rule =
                 key_counts_by_after_delete_rule.try_into().map_err(|_| malformed_message_error())?;
             Ok(PartitionOwnerResponse::ScanPage(ScanResult {
                 key_names,
+                record_keys: record_keys.as_chunks().0.iter().copied().map(Key).collect(),
                 key_counts_by_after_delete_rule,
                 keys_without_stored_name,
                 keys_with_ttl_count,
