@@ -10,7 +10,7 @@ use super::{
     BATCH_FLAG_COMPRESSED, BATCH_FLAG_HAS_ORIGIN_TABLE, BATCH_FLAG_RELAY_REQUESTED, BATCH_FORMAT_VERSION,
     BatchCodecParams, BatchError, BatchLimits, DecodedBatch, ENTRY_FLAG_CONFIRMATION_REQUESTED,
     ENTRY_FLAG_HAS_TEMPLATE_ID, ENTRY_FLAG_LAST_IN_BATCH, ENTRY_FLAG_SAME_KEY_AS_PREVIOUS,
-    ENTRY_FLAGS_ORIGIN_INDEX_SHIFT, entry_fields,
+    ENTRY_FLAGS_ORIGIN_INDEX_SHIFT, PLAIN_BATCH_FORMAT_VERSION, entry_fields,
 };
 use crate::varint::{self, BufferReader};
 
@@ -37,9 +37,11 @@ impl LogBatchDecoder {
     pub fn decode(&mut self, bytes: Bytes, limits: BatchLimits) -> Result<DecodedBatch, BatchError> {
         let mut reader = BufferReader::new(bytes);
         let first_byte = reader.read_byte()?;
-        if first_byte >> 4 != BATCH_FORMAT_VERSION {
-            return Err(BatchError::Version(first_byte >> 4));
-        }
+        let is_plain = match first_byte >> 4 {
+            BATCH_FORMAT_VERSION => false,
+            PLAIN_BATCH_FORMAT_VERSION => true,
+            version => return Err(BatchError::Version(version)),
+        };
         let body = if first_byte & BATCH_FLAG_COMPRESSED == 0 {
             reader.read_remaining()
         } else {
@@ -51,7 +53,7 @@ impl LogBatchDecoder {
         if first_byte & BATCH_FLAG_HAS_ORIGIN_TABLE != 0 {
             read_origin_table(&mut reader, &mut origins)?;
         }
-        let entries = self.decode_entries(&mut reader, &origins, limits)?;
+        let entries = self.decode_entries(&mut reader, &origins, is_plain, limits)?;
         Ok(DecodedBatch { relay: first_byte & BATCH_FLAG_RELAY_REQUESTED != 0, entries })
     }
 
@@ -59,6 +61,7 @@ impl LogBatchDecoder {
         &mut self,
         reader: &mut BufferReader,
         origins: &[Origin],
+        is_plain: bool,
         limits: BatchLimits,
     ) -> Result<Vec<LogEntry>, BatchError> {
         let headers = read_headers(reader, origins, limits)?;
@@ -66,7 +69,16 @@ impl LogBatchDecoder {
         let mut entries = Vec::with_capacity(headers.len());
         let mut fragments_bytes = 0;
         for (header, key) in headers.into_iter().zip(keys) {
-            let entry = self.decode_entry(reader, &header, key)?;
+            let (seq, fragment) = match is_plain {
+                true => (header.seq_delta, read_plain_fragment(reader, &header)?),
+                false => self.decode_with_history(reader, &header, key)?,
+            };
+            // Sequence numbers start at 1.
+            if seq == 0 {
+                return Err(BatchError::Malformed);
+            }
+            let ack = header.flags & ENTRY_FLAG_CONFIRMATION_REQUESTED != 0;
+            let entry = LogEntry { origin: header.origin, seq, key, ack, fragment, trace: None };
             // Expanding a template adds bytes that are not in the body, so the limit is checked again here.
             fragments_bytes += entry.fragment.len() as u64;
             check_size_limit("bytes", fragments_bytes, limits.raw_bytes_max)?;
@@ -75,39 +87,26 @@ impl LogBatchDecoder {
         if reader.is_empty() { Ok(entries) } else { Err(BatchError::Malformed) }
     }
 
-    fn decode_entry(
+    /// Returns an entry's sequence number and fragment.
+    fn decode_with_history(
         &mut self,
         reader: &mut BufferReader,
         header: &EntryHeader,
         key: Key,
-    ) -> Result<LogEntry, BatchError> {
+    ) -> Result<(u64, Bytes), BatchError> {
         let origin = header.origin;
         let partition = key.partition(self.context.partition_count);
         let base_origin =
             if sojourn_model::injected_bug!(DecoderMixesOrigins) { self.context.sender } else { origin };
         let seq = self.compression_history.last_seq(base_origin, partition).wrapping_add(header.seq_delta);
-        // Sequence numbers start at 1.
-        if seq == 0 {
-            return Err(BatchError::Malformed);
-        }
         self.compression_history.replace_last_seq(origin, partition, seq);
         let fragment = match header.compression_template_id {
             Some(template_id) => {
                 self.decode_fragment_from_template(reader, template_id, seq, header.content_length_bytes)?
             }
-            None => {
-                let length = header.content_length_bytes.unwrap_or(reader.remaining_len());
-                self.add_fragment_to_history(reader.read_bytes(length)?, seq)
-            }
+            None => self.add_fragment_to_history(read_plain_fragment(reader, header)?, seq),
         };
-        Ok(LogEntry {
-            origin,
-            seq,
-            key,
-            ack: header.flags & ENTRY_FLAG_CONFIRMATION_REQUESTED != 0,
-            fragment,
-            trace: None,
-        })
+        Ok((seq, fragment))
     }
 
     fn decode_fragment_from_template(
@@ -139,6 +138,13 @@ impl LogBatchDecoder {
         }
         fragment
     }
+}
+
+fn read_plain_fragment(reader: &mut BufferReader, header: &EntryHeader) -> Result<Bytes, BatchError> {
+    if header.compression_template_id.is_some() {
+        return Err(BatchError::Malformed);
+    }
+    Ok(reader.read_bytes(header.content_length_bytes.unwrap_or(reader.remaining_len()))?)
 }
 
 fn check_size_limit(unit: &'static str, actual: u64, limit: usize) -> Result<(), BatchError> {
@@ -188,7 +194,7 @@ fn read_headers(
     origins: &[Origin],
     limits: BatchLimits,
 ) -> Result<Vec<EntryHeader>, BatchError> {
-    let mut headers: Vec<EntryHeader> = Vec::new();
+    let mut headers: Vec<EntryHeader> = Vec::with_capacity(16);
     while !reader.is_empty()
         && headers.last().is_none_or(|header| header.flags & ENTRY_FLAG_LAST_IN_BATCH == 0)
     {

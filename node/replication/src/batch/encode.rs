@@ -12,7 +12,8 @@ use super::history::CompressionHistory;
 use super::{
     BATCH_FLAG_COMPRESSED, BATCH_FLAG_HAS_ORIGIN_TABLE, BATCH_FLAG_RELAY_REQUESTED, BATCH_FORMAT_VERSION,
     BatchCodecParams, ENTRY_FLAG_CONFIRMATION_REQUESTED, ENTRY_FLAG_HAS_TEMPLATE_ID,
-    ENTRY_FLAG_LAST_IN_BATCH, ENTRY_FLAG_SAME_KEY_AS_PREVIOUS, ENTRY_FLAGS_ORIGIN_INDEX_SHIFT, entry_fields,
+    ENTRY_FLAG_LAST_IN_BATCH, ENTRY_FLAG_SAME_KEY_AS_PREVIOUS, ENTRY_FLAGS_ORIGIN_INDEX_SHIFT,
+    PLAIN_BATCH_FORMAT_VERSION, entry_fields,
 };
 use crate::varint;
 
@@ -39,9 +40,7 @@ impl LogBatchEncoder {
     #[must_use]
     pub fn encode(&mut self, entries: &[Arc<LogEntry>], relay: bool, compress_bytes_min: usize) -> Vec<u8> {
         let (has_table, body) = self.encode_body(entries);
-        let mut first_byte = BATCH_FORMAT_VERSION << 4;
-        first_byte |= if relay { BATCH_FLAG_RELAY_REQUESTED } else { 0 };
-        first_byte |= if has_table { BATCH_FLAG_HAS_ORIGIN_TABLE } else { 0 };
+        let first_byte = first_byte(BATCH_FORMAT_VERSION, relay, has_table);
         // A compressed batch also carries the uncompressed length, so compression must save more than those
         // few bytes.
         if body.len() >= compress_bytes_min
@@ -57,6 +56,29 @@ impl LogBatchEncoder {
         let mut out = Vec::with_capacity(body.len() + 1);
         out.push(first_byte);
         out.extend_from_slice(&body);
+        out
+    }
+
+    /// Encodes `entries` as a plain batch, which nodes of the previous release reject.
+    pub(crate) fn encode_plain(&self, entries: &[Arc<LogEntry>], relay: bool) -> Vec<u8> {
+        let origins = assign_origin_indexes(entries, self.context.sender);
+        let has_table = origins.len() > 1;
+        let bytes: usize = entries.iter().map(|entry| entry.fragment.len() + 32).sum();
+        let mut out = Vec::with_capacity(bytes + origins.len() * 8);
+        out.push(first_byte(PLAIN_BATCH_FORMAT_VERSION, relay, has_table));
+        if has_table {
+            write_origin_table(&mut out, &origins);
+        }
+        for (position, entry) in entries.iter().enumerate() {
+            let is_last = position + 1 == entries.len();
+            varint::write_varint(&mut out, entry_flags(entry, &origins, is_last));
+            varint::write_varint(&mut out, varint::zigzag_encode(entry.seq as i64));
+            if !is_last {
+                varint::write_varint(&mut out, entry.fragment.len() as u64);
+            }
+        }
+        entries.iter().for_each(|entry| out.extend_from_slice(&entry.key.0));
+        entries.iter().for_each(|entry| out.extend_from_slice(&entry.fragment));
         out
     }
 
@@ -77,10 +99,7 @@ impl LogBatchEncoder {
             let last = position + 1 == entries.len();
             let same_key = previous_key.replace(entry.key) == Some(entry.key);
             let (template_id, length) = self.encode_fragment(&mut contents, entry);
-            let mut flags =
-                origins.get(&entry.origin).copied().unwrap_or_default() << ENTRY_FLAGS_ORIGIN_INDEX_SHIFT;
-            flags |= if entry.ack { ENTRY_FLAG_CONFIRMATION_REQUESTED } else { 0 };
-            flags |= if last { ENTRY_FLAG_LAST_IN_BATCH } else { 0 };
+            let mut flags = entry_flags(entry, &origins, last);
             flags |= if same_key { ENTRY_FLAG_SAME_KEY_AS_PREVIOUS } else { 0 };
             flags |= if template_id.is_some() { ENTRY_FLAG_HAS_TEMPLATE_ID } else { 0 };
             varint::write_varint(&mut out, flags);
@@ -127,6 +146,20 @@ impl LogBatchEncoder {
         out.extend_from_slice(&entry.fragment);
         (None, entry.fragment.len())
     }
+}
+
+fn first_byte(version: u8, relay: bool, has_table: bool) -> u8 {
+    let mut byte = version << 4;
+    byte |= if relay { BATCH_FLAG_RELAY_REQUESTED } else { 0 };
+    byte |= if has_table { BATCH_FLAG_HAS_ORIGIN_TABLE } else { 0 };
+    byte
+}
+
+fn entry_flags(entry: &LogEntry, origins: &BTreeMap<Origin, u64>, is_last: bool) -> u64 {
+    let mut flags = origins.get(&entry.origin).copied().unwrap_or_default() << ENTRY_FLAGS_ORIGIN_INDEX_SHIFT;
+    flags |= if entry.ack { ENTRY_FLAG_CONFIRMATION_REQUESTED } else { 0 };
+    flags |= if is_last { ENTRY_FLAG_LAST_IN_BATCH } else { 0 };
+    flags
 }
 
 /// Numbers the distinct origins (writing nodes) of `entries` in order of first appearance. `sender` always

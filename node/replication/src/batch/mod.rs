@@ -21,6 +21,9 @@
 //! and both ends of the link cache the template (`history`). Later fragments with that template consist of a
 //! template ID and the per-entry fields (`entry_fields`). When the sender changes one short attribute, the
 //! entry then costs only its value, its key and about ten bytes.
+//!
+//! A *plain* batch has version 2, and neither uses nor changes the link's history: `seq` is the difference from 0, and there
+//! are no templates. Neighbors of data format 13 send these, because CPU time costs more than traffic within a region.
 
 use sojourn_model::session::Origin;
 use sojourn_storage::engine::LogEntry;
@@ -40,6 +43,7 @@ pub use crate::compat::batch::*;
 
 /// The version of the batch format, stored in the high four bits of the first byte.
 const BATCH_FORMAT_VERSION: u8 = 1;
+const PLAIN_BATCH_FORMAT_VERSION: u8 = 2;
 const BATCH_FLAG_RELAY_REQUESTED: u8 = 1;
 const BATCH_FLAG_COMPRESSED: u8 = 2;
 const BATCH_FLAG_HAS_ORIGIN_TABLE: u8 = 4;

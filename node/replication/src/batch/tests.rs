@@ -105,12 +105,15 @@ fn any_write() -> impl Strategy<Value = TestWrite> {
 proptest! {
     #[test]
     fn round_trips(
-        batches in proptest::collection::vec((proptest::collection::vec(any_entry(), 0..20), any::<bool>()), 1..4),
+        batches in proptest::collection::vec((proptest::collection::vec(any_entry(), 0..20), any::<[bool; 2]>()), 1..5),
         compress_bytes_min in prop_oneof![Just(0usize), Just(usize::MAX)],
     ) {
         let (mut encoder, mut decoder) = (LogBatchEncoder::new(CONTEXT), LogBatchDecoder::new(CONTEXT));
-        for (entries, relay) in batches {
-            let bytes = encoder.encode(&entries, relay, compress_bytes_min);
+        for (entries, [relay, is_plain]) in batches {
+            let bytes = match is_plain {
+                true => encoder.encode_plain(&entries, relay),
+                false => encoder.encode(&entries, relay, compress_bytes_min),
+            };
             let decoded = decoder.decode(bytes.into(), LIMITS).unwrap();
             prop_assert_eq!(decoded.relay, relay);
             let expected: Vec<LogEntry> = entries.iter().map(|entry| (**entry).clone()).collect();
@@ -119,7 +122,7 @@ proptest! {
     }
 
     #[test]
-    fn fuzz_decoding_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200), head in 0x10..0x18u8) {
+    fn fuzz_decoding_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200), head in 0x10..0x30u8) {
         let mut with_head = vec![head];
         with_head.extend_from_slice(&bytes);
         let _ = decode(bytes.into(), CONTEXT, LIMITS);
@@ -187,7 +190,7 @@ fn rejects_too_many_entries_and_newer_versions() {
     let limits = BatchLimits { entries_max: 10, ..LIMITS };
     let error = decode(bytes.into(), CONTEXT, limits).unwrap_err();
     assert_eq!(error, BatchError::TooBig { what: "entries", actual: 11, limit: 10 });
-    assert_eq!(decode(vec![0x20].into(), CONTEXT, LIMITS), Err(BatchError::Version(2)));
+    assert_eq!(decode(vec![0x30].into(), CONTEXT, LIMITS), Err(BatchError::Version(3)));
 }
 
 fn attribute_write_entry(seq: u64, key: u8, name: &'static str, bytes: &[u8]) -> Arc<LogEntry> {

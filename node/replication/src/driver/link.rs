@@ -1,12 +1,13 @@
 //! Runs one replication link: registers it with the core, and removes it when it closes.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::Stream;
 use sojourn_model::session::{Origin, ReplicaId};
 use sojourn_proto::replication::v1 as pb;
+use sojourn_storage::internal::PREVIOUS_DATA_FORMAT;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
@@ -42,6 +43,7 @@ pub(super) enum LinkCloseReason {
 /// core does not know it yet.
 pub(super) struct PendingLink {
     pub(super) peer_data_format: u32,
+    peer_reads_plain_batches: Arc<AtomicBool>,
     dialer: ReplicaId,
     outgoing_sender: mpsc::Sender<PeerSendQueueItem>,
     close_token: CancellationToken,
@@ -60,7 +62,9 @@ impl ReplicationContext {
         let membership = self.membership.borrow().clone();
         let region = |replica: ReplicaId| membership.nodes.get(&replica).map(|node| node.region.as_str());
         let is_cross_region = region(to) != region(self.local_origin.replica);
+        let peer_reads_plain_batches = Arc::<AtomicBool>::default();
         let writer = LinkWriter {
+            peer_reads_plain_batches: peer_reads_plain_batches.clone(),
             encoder: batch::LogBatchEncoder::new(BatchCodecParams {
                 sender: self.local_origin,
                 partition_count: membership.layout.partition_count,
@@ -73,7 +77,16 @@ impl ReplicationContext {
         };
         let first = build_hello_frame(&membership, self.local_origin);
         let frames = outgoing_frames(first, queue, writer, close_token.clone());
-        (PendingLink { peer_data_format: 0, dialer, outgoing_sender, close_token }, frames)
+        (
+            PendingLink {
+                peer_data_format: 0,
+                peer_reads_plain_batches,
+                dialer,
+                outgoing_sender,
+                close_token,
+            },
+            frames,
+        )
     }
 
     /// Registers the link, and processes its incoming frames until it closes.
@@ -129,7 +142,9 @@ impl ReplicationContext {
     /// Registers a new connection to `peer`, and notifies the replication state machine. Returns the new
     /// link's ID, or `None` if an existing link to the peer takes precedence.
     fn register_link(self: &Arc<Self>, peer: Origin, pending_link: PendingLink) -> Option<u64> {
-        let PendingLink { peer_data_format, dialer, outgoing_sender, close_token } = pending_link;
+        let PendingLink { peer_data_format, peer_reads_plain_batches, dialer, outgoing_sender, close_token } =
+            pending_link;
+        peer_reads_plain_batches.store(peer_data_format > PREVIOUS_DATA_FORMAT, Ordering::Relaxed);
         let identity = LinkIdentity { peer, dialer };
         // The core must see concurrent links in the order in which they replace each other. The state lock
         // cannot ensure that, because it is released before the events are handled.

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures::Stream;
@@ -46,6 +47,8 @@ pub(super) struct LinkWriter {
     pub(super) batch_entries_max: usize,
     pub(super) batch_bytes_max: usize,
     pub(super) compress_bytes_min: usize,
+    /// The handshake sets this, before the first batch.
+    pub(super) peer_reads_plain_batches: Arc<AtomicBool>,
     pub(super) sent_byte_counters: Arc<SentBytes>,
     /// Whether the peer is in another region.
     pub(super) is_cross_region: bool,
@@ -81,7 +84,8 @@ pub(super) fn outgoing_frames(
         writer,
         close_token,
     };
-    let rest = futures::stream::unfold(state, |mut state| async move {
+    // `unfold` moves the state twice for each frame.
+    let rest = futures::stream::unfold(Box::new(state), |mut state| async move {
         let frame = state.next_frame().await?;
         state.writer.sent_byte_counters.record_sent_frame(&frame, state.writer.is_cross_region);
         Some((frame, state))
@@ -186,8 +190,11 @@ impl OutgoingFrameStreamState {
         }
         self.bytes_since_yield += bytes;
         self.bytes_since_commit_part = self.bytes_since_commit_part.saturating_add(bytes);
-        let compress_bytes_min = self.writer.compress_bytes_min;
-        let bytes = self.writer.encoder.encode(&entries, relay, compress_bytes_min);
+        let writer = &mut self.writer;
+        let bytes = match !writer.is_cross_region && writer.peer_reads_plain_batches.load(Ordering::Relaxed) {
+            true => writer.encoder.encode_plain(&entries, relay),
+            false => writer.encoder.encode(&entries, relay, writer.compress_bytes_min),
+        };
         let batch = match urgency {
             AckUrgency::Immediate => Kind::Batch(bytes.into()),
             AckUrgency::Unhurried => Kind::UnhurriedBatch(bytes.into()),

@@ -37,7 +37,10 @@ impl UnappliedEntries {
     /// Removes the oldest entries, up to the one that reaches `part_bytes` or [`PART_ENTRIES_MAX`], or ends its batch.
     pub(super) fn pop_part(&mut self, part_bytes: usize) -> Option<DecodedBatch> {
         let (remaining, relay) = self.batches.front_mut()?;
-        let mut part = DecodedBatch { relay: *relay, entries: Vec::new() };
+        let mut part = DecodedBatch {
+            relay: *relay,
+            entries: Vec::with_capacity(remaining.len().min(PART_ENTRIES_MAX)),
+        };
         let mut bytes = 0;
         while bytes < part_bytes
             && part.entries.len() < PART_ENTRIES_MAX
