@@ -27,6 +27,8 @@ const ROUND_DURATION_TARGET: Duration = Duration::from_millis(4);
 const TURNS_PER_ROUND_MIN: u32 = 2;
 /// A tokio worker queues 256 tasks, and moves any excess to a queue that it rarely checks.
 const TURNS_PER_ROUND_MAX: u32 = 128;
+/// A round starts while this many turns are left, so that a node with few runnable requests queues none.
+const EARLY_ROUND_FREE_TURNS: u32 = TURNS_PER_ROUND_MAX / 2;
 const REJECTIONS_PER_TURN_MAX: u32 = 8;
 /// How long a request may wait if it has no timeout, and at most.
 const WAIT_DEFAULT: Duration = Duration::from_secs(1);
@@ -82,10 +84,13 @@ impl AdmissionGate {
 
     /// Takes a turn if one is free.
     #[inline]
-    pub fn try_enter(&self) -> bool {
-        self.free_turns
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |turns| turns.checked_sub(1))
-            .is_ok()
+    pub fn try_enter(self: &Arc<Self>) -> bool {
+        let taken =
+            self.free_turns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |turns| turns.checked_sub(1));
+        if taken == Ok(EARLY_ROUND_FREE_TURNS) {
+            self.start_round(&mut self.state.lock(), self.env.clock.monotonic());
+        }
+        taken.is_ok()
     }
 
     /// Waits for a turn.
@@ -116,10 +121,14 @@ impl AdmissionGate {
         state
             .queues
             .push(lane, Waiting { request, since, stale_at: after(stale_after), deadline: after(wait_max) });
-        if !std::mem::replace(&mut state.is_dispatching, true) {
-            self.env.spawn.spawn("admission.gate", Box::pin(self.clone().dispatch(since)));
-        }
+        self.start_round(&mut state, since);
         Turn(turn)
+    }
+
+    fn start_round(self: &Arc<Self>, state: &mut GateState, now: Duration) {
+        if !std::mem::replace(&mut state.is_dispatching, true) {
+            self.env.spawn.spawn("admission.gate", Box::pin(self.clone().dispatch(now)));
+        }
     }
 
     /// Returns whether to reject commands that have waited for `wait` in their connection.
