@@ -1,5 +1,7 @@
 //! Takes a connection's turns at the admission gate, and rejects the commands that cannot start in time.
 
+use std::time::Duration;
+
 use smallvec::SmallVec;
 use sojourn_service::internal::admission::{AdmissionGate, Lane, Turn};
 
@@ -47,6 +49,7 @@ impl Connection {
         reader: &mut CommandReader,
         backlog: &mut Backlog,
     ) -> bool {
+        let read_at = backlog.take_read_time();
         match admission {
             // The turn of `MULTI` covers its `EXEC`.
             _ if self.multi_exec_state.is_in_multi_block() => return true,
@@ -56,7 +59,8 @@ impl Connection {
             }
             _ => {}
         }
-        let is_late = matches!(std::mem::take(admission), Admission::Late) || self.is_backlog_late(backlog);
+        let is_late =
+            matches!(std::mem::take(admission), Admission::Late) || self.is_backlog_late(backlog, read_at);
         if is_late && self.reject_commands(reader) {
             return false;
         }
@@ -106,10 +110,10 @@ impl Connection {
         if user.is_some_and(|user| !user.is_empty()) { Lane::Login } else { Lane::Anonymous }
     }
 
-    fn is_backlog_late(&mut self, backlog: &mut Backlog) -> bool {
+    fn is_backlog_late(&mut self, backlog: &mut Backlog, read_at: Option<Duration>) -> bool {
         let server = &self.client_context.server_state;
         let timeout = server.key_service.settings().queue_timeout;
-        let now = server.env.clock.monotonic();
+        let now = read_at.unwrap_or_else(|| server.env.clock.monotonic());
         self.pipeline.prepare_turn(now, backlog.has_shed_recently(now, timeout));
         let Some(wait) = backlog.long_wait(now, timeout) else { return false };
         let is_late = self.may_batch_commands()

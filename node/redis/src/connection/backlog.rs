@@ -20,11 +20,16 @@ pub(super) struct Backlog {
     /// Since when every read has filled the buffer or emptied a full window.
     full_since: Option<Duration>,
     last_read_bytes: usize,
+    last_read_at: Option<Duration>,
     shedding_since: Option<Duration>,
     last_shed_at: Option<Duration>,
 }
 
 impl Backlog {
+    pub(super) fn may_have_more(&self) -> bool {
+        self.full_since.is_some()
+    }
+
     /// Returns how much the next read should take, if that is more than usual. All connections together then hold
     /// about twice what the node serves within `timeout`.
     pub(super) fn read_ahead_bytes(&self, now: Duration, timeout: Duration) -> usize {
@@ -47,6 +52,12 @@ impl Backlog {
         let may_have_more = is_buffer_full || bytes >= FULL_WINDOW_BYTES_MIN;
         self.full_since = may_have_more.then(|| self.full_since.unwrap_or(now));
         self.last_read_bytes = bytes;
+        self.last_read_at = Some(now);
+    }
+
+    /// Returns the time of a read once, which spares its first commands a look at the clock.
+    pub(super) fn take_read_time(&mut self) -> Option<Duration> {
+        self.last_read_at.take()
     }
 
     /// Returns the wait of the buffered commands, if it is long enough to matter.

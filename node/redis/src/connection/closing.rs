@@ -6,8 +6,9 @@
 
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use sojourn_base::env;
 use tokio::io::AsyncReadExt;
 use tokio_util::sync::CancellationToken;
@@ -29,35 +30,35 @@ pub(super) enum CloseCondition {
     WhenIdle,
     BetweenCommands,
     Immediately,
+    /// It uses too much buffer memory, and gets no more replies.
+    Evicted,
 }
 
 /// Advances a connection's [`CloseCondition`] once the connection has been asked to close.
 pub(super) struct CloseSchedule {
     pub(super) condition: CloseCondition,
-    next_step: BoxFuture<'static, ()>,
+    /// This polls a future only after it has woken. Polling a token takes two locks, which every command would pay for.
+    steps: FuturesUnordered<BoxFuture<'static, CloseCondition>>,
 }
 
 impl CloseSchedule {
-    pub(super) fn new(disconnect: &CancellationToken) -> Self {
-        // Use a child token, because polling the shared token takes a lock that all connections contend for.
-        Self {
-            condition: CloseCondition::Never,
-            next_step: disconnect.child_token().cancelled_owned().boxed(),
-        }
+    pub(super) fn new(disconnect: &CancellationToken, evicted: CancellationToken) -> Self {
+        let when =
+            |token: CancellationToken, condition| token.cancelled_owned().map(move |()| condition).boxed();
+        let steps =
+            [when(disconnect.clone(), CloseCondition::WhenIdle), when(evicted, CloseCondition::Evicted)];
+        Self { condition: CloseCondition::Never, steps: steps.into_iter().collect() }
     }
 
     /// Waits until the next condition applies. This method is cancel-safe.
     pub(super) async fn advance(&mut self) {
-        self.next_step.as_mut().await;
-        (self.condition, self.next_step) = match self.condition {
-            CloseCondition::Never => (CloseCondition::WhenIdle, tokio::time::sleep(IDLE_WAIT_MAX).boxed()),
-            CloseCondition::WhenIdle => {
-                (CloseCondition::BetweenCommands, tokio::time::sleep(COMMAND_END_WAIT_MAX).boxed())
-            }
-            CloseCondition::BetweenCommands | CloseCondition::Immediately => {
-                (CloseCondition::Immediately, std::future::pending().boxed())
-            }
+        self.condition = self.steps.next().await.unwrap_or(CloseCondition::Evicted);
+        let (delay, next) = match self.condition {
+            CloseCondition::WhenIdle => (IDLE_WAIT_MAX, CloseCondition::BetweenCommands),
+            CloseCondition::BetweenCommands => (COMMAND_END_WAIT_MAX, CloseCondition::Immediately),
+            CloseCondition::Never | CloseCondition::Immediately | CloseCondition::Evicted => return,
         };
+        self.steps.push(tokio::time::sleep(delay).map(move |()| next).boxed());
     }
 }
 

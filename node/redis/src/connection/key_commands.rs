@@ -142,9 +142,14 @@ impl Connection {
                     break ActionAfterCommandBatch::YieldToOtherTasks;
                 }
             }
-            batch.prefetch_records(
-                group.iter().map(|received| (received.storage_key, received.key_command.access.may_write)),
-            );
+            // A single command has no other cache misses to overlap with.
+            if group.len() > 1 {
+                batch.prefetch_records(
+                    group
+                        .iter()
+                        .map(|received| (received.storage_key, received.key_command.access.may_write)),
+                );
+            }
             for &BufferedCommand { storage_key, command, key_command, raw_command } in &group {
                 args.clear();
                 raw_command.iter().for_each(|part| args.push(part));

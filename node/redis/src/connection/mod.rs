@@ -167,11 +167,10 @@ impl Connection {
         let mut backlog = Backlog::default();
         let clock = self.client_context.server_state.env.clock.clone();
         let queue_timeout = self.client_context.server_state.key_service.settings().queue_timeout;
-        let mut close_schedule = CloseSchedule::new(disconnect);
         // Eviction interrupts only waits for the client. It never interrupts a command, because a commit at
         // several owners must not stop halfway.
         let evicted = self.client_context.buffer_memory_account.close_connection_token().clone();
-        let mut eviction = pin!(evicted.cancelled());
+        let mut close_schedule = CloseSchedule::new(disconnect, evicted.clone());
         loop {
             let has_commands = !self.is_closing && self.try_parse_commands(&mut reader);
             if has_commands && self.may_start_command() && !admission.is_waiting() {
@@ -201,8 +200,10 @@ impl Connection {
             self.is_closing |= match close_schedule.condition {
                 CloseCondition::Never | CloseCondition::WhenIdle => false,
                 CloseCondition::BetweenCommands => is_between_commands,
-                CloseCondition::Immediately => true,
+                CloseCondition::Immediately | CloseCondition::Evicted => true,
             };
+            // Commands that start after the waits below need the current time.
+            backlog.take_read_time();
             // No further command can start now, so send the replies that are ready.
             self.pipeline.queue_latest_replies_for_sending(&self.client_context.server_state.key_service);
             self.update_buffer_memory_usage(&reader);
@@ -222,8 +223,11 @@ impl Connection {
             let is_waiting = self.pipeline.has_queued_replies();
             let closes_if_idle =
                 close_schedule.condition == CloseCondition::WhenIdle && is_between_commands && !is_waiting;
-            let read_ahead_bytes =
-                if may_run_commands { backlog.read_ahead_bytes(clock.monotonic(), queue_timeout) } else { 0 };
+            let read_ahead_bytes = if may_run_commands && backlog.may_have_more() {
+                backlog.read_ahead_bytes(clock.monotonic(), queue_timeout)
+            } else {
+                0
+            };
             let receive = poll_fn(|cx| {
                 reader.receive_input(|input| {
                     input.reserve_exact(read_ahead_bytes);
@@ -242,10 +246,11 @@ impl Connection {
                     Some(message) => message.encode(self.protocol_version, &mut self.pipeline.staged_replies),
                     None => return,
                 },
-                () = close_schedule.advance(), if !self.is_closing => {}
+                () = close_schedule.advance() => if close_schedule.condition == CloseCondition::Evicted {
+                    return;
+                },
                 () = async { tokio::time::sleep(IDLE_TIME_MIN).await }, if closes_if_idle => return,
                 () = self.login_state.password_change_signal.cancelled(), if self.has_authenticated && !self.is_closing => self.is_closing = true,
-                () = &mut eviction => return,
                 () = async { tokio::time::sleep(TIME_TO_AUTHENTICATE_MAX).await }, if !may_run_commands => return,
             }
         }

@@ -69,6 +69,7 @@ pub(super) fn attempt_on_key(
     }
     match attempted {
         Ok(()) if planner.needs_transaction => return Err(None),
+        Ok(()) if planner.commit_effects.is_empty() => {}
         Ok(()) => client.apply_commit_effects(planner.commit_effects),
         Err(AttemptError::Failed(failure)) => Reply::from(failure).encode(version, output),
         Err(AttemptError::MustWait(wait)) => return Err(Some(wait)),

@@ -64,14 +64,20 @@ pub(super) fn check_reply_size(bytes: usize) -> CommandResult<()> {
 pub(super) struct Transaction<'r> {
     request_context: &'r KeyRequestContext<'r>,
     keys: SmallVec<[KeyInTransaction<'r>; 1]>,
+    /// Most commands need none of this, and even empty maps take time to drop.
+    extras: Option<Box<Extras<'r>>>,
+    total_reply_bytes: usize,
+    total_input_bytes: usize,
+}
+
+#[derive(Default)]
+struct Extras<'r> {
     /// The position of each key in `keys`, by name. Empty if the transaction has only one key.
     key_index_by_name: BTreeMap<&'r [u8], usize>,
     /// The keys that a script used without declaring them in `KEYS`. They were not loaded and appear to be
     /// absent, so the transaction must be rerun with these keys loaded.
     keys_not_declared_by_script: BTreeMap<Bytes, KeyInTransaction<'r>>,
     shards: Shards,
-    total_reply_bytes: usize,
-    total_input_bytes: usize,
 }
 
 impl<'r> Transaction<'r> {
@@ -99,9 +105,7 @@ impl<'r> Transaction<'r> {
         Ok(Self {
             request_context,
             keys,
-            key_index_by_name,
-            keys_not_declared_by_script: BTreeMap::new(),
-            shards,
+            extras: Some(Box::new(Extras { key_index_by_name, shards, ..Extras::default() })),
             total_reply_bytes: 0,
             total_input_bytes: 0,
         })
@@ -112,15 +116,7 @@ impl<'r> Transaction<'r> {
     #[inline(always)]
     pub(super) fn for_single_key(name: &'r [u8], request_context: &'r KeyRequestContext<'r>) -> Self {
         let keys = SmallVec::from_buf([KeyInTransaction::new_absent(name, request_context)]);
-        Self {
-            request_context,
-            keys,
-            key_index_by_name: BTreeMap::new(),
-            keys_not_declared_by_script: BTreeMap::new(),
-            shards: Shards::default(),
-            total_reply_bytes: 0,
-            total_input_bytes: 0,
-        }
+        Self { request_context, keys, extras: None, total_reply_bytes: 0, total_input_bytes: 0 }
     }
 
     /// Returns the current time that all commands of the transaction use, in milliseconds since the Unix
@@ -135,7 +131,7 @@ impl<'r> Transaction<'r> {
             // Single-key commands usually pass the same slice, so the pointer comparison avoids comparing the
             // bytes.
             [only] => (std::ptr::eq(only.name, name) || only.name == name).then_some(0),
-            _ => self.key_index_by_name.get(name).copied(),
+            _ => self.extras.as_ref()?.key_index_by_name.get(name).copied(),
         }
     }
 
@@ -150,7 +146,11 @@ impl<'r> Transaction<'r> {
             return fail_with_reply("ERR this key name is reserved");
         }
         if let Some(index) = self.index_of(name).filter(|index| self.keys[*index].has_shards()) {
-            self.shards.load_members(index, &mut self.keys[index], &scope())?;
+            self.extras.get_or_insert_default().shards.load_members(
+                index,
+                &mut self.keys[index],
+                &scope(),
+            )?;
         }
         Ok(())
     }
@@ -160,6 +160,8 @@ impl<'r> Transaction<'r> {
         match self.index_of(name) {
             Some(index) => &mut self.keys[index],
             None => self
+                .extras
+                .get_or_insert_default()
                 .keys_not_declared_by_script
                 .entry(Bytes::copy_from_slice(name))
                 .or_insert_with(|| KeyInTransaction::new_absent(&[], self.request_context)),
@@ -206,21 +208,25 @@ impl<'r> Transaction<'r> {
     /// Returns whether every key and shard that the commands used had been loaded. If not,
     /// the transaction must be rerun.
     pub(super) fn accessed_only_loaded_keys(&self) -> bool {
-        self.keys_not_declared_by_script.is_empty() && self.shards.is_complete()
+        self.extras
+            .as_ref()
+            .is_none_or(|it| it.keys_not_declared_by_script.is_empty() && it.shards.is_complete())
     }
 
     /// Returns the next level of shards that is needed to read all keys completely.
     pub(super) fn find_unloaded_shards(mut self) -> CommandResult<Vec<Bytes>> {
+        let shards = &mut self.extras.get_or_insert_default().shards;
         for (index, key) in self.keys.iter().enumerate().filter(|(_, key)| key.has_shards()) {
-            self.shards.add_snapshot(ShardId::Root(index), key.stored_state.encoded_record_if_live)?;
-            self.shards.request(ShardId::Root(index), &MemberScope::All);
+            shards.add_snapshot(ShardId::Root(index), key.stored_state.encoded_record_if_live)?;
+            shards.request(ShardId::Root(index), &MemberScope::All);
         }
         Ok(self.take_missing_names())
     }
 
     fn take_missing_names(&mut self) -> Vec<Bytes> {
-        let shards = self.shards.take_missing().into_iter().map(|(_, name)| name);
-        let undeclared = std::mem::take(&mut self.keys_not_declared_by_script).into_keys();
+        let extras = self.extras.get_or_insert_default();
+        let shards = extras.shards.take_missing().into_iter().map(|(_, name)| name);
+        let undeclared = std::mem::take(&mut extras.keys_not_declared_by_script).into_keys();
         undeclared.chain(shards).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
@@ -236,16 +242,18 @@ impl<'r> Transaction<'r> {
         let mut placements = BTreeMap::new();
         if self.accessed_only_loaded_keys() {
             for (index, key) in self.keys.iter().enumerate().filter(|(_, key)| needs_placement(key)) {
-                placements.insert(index, self.shards.place(index, key, nonce)?);
+                placements
+                    .insert(index, self.extras.get_or_insert_default().shards.place(index, key, nonce)?);
             }
         }
         if !self.accessed_only_loaded_keys() {
             return Ok(CommandHandlerOutcome::NeedsMoreKeys(self.take_missing_names()));
         }
         let mut writes = Vec::new();
+        let shards = &mut self.extras.get_or_insert_default().shards;
         for (index, key) in self.keys.iter_mut().enumerate() {
             match placements.get(&index) {
-                Some(placement) => writes.extend(self.shards.plan_writes(placement, key, planner)?),
+                Some(placement) => writes.extend(shards.plan_writes(placement, key, planner)?),
                 None => writes.extend(planner.plan_key_write(key).map(|write| (index, write))),
             }
         }
@@ -256,7 +264,7 @@ impl<'r> Transaction<'r> {
     #[inline]
     pub(super) fn plan_single_key_write(&mut self, planner: &mut WritePlanner<'_>) -> Option<RedisKeyWrite> {
         let key = self.keys.first_mut()?;
-        if self.shards.is_complete() && !needs_placement(key) {
+        if self.extras.as_ref().is_none_or(|it| it.shards.is_complete()) && !needs_placement(key) {
             return planner.plan_key_write(key);
         }
         // A new branch needs more keys, so the nonce is never stored. The transaction reports any error.

@@ -60,6 +60,17 @@ pub(crate) struct CommitEffects {
     pub(crate) expiring_keys: Vec<(Bytes, u64)>,
 }
 
+impl CommitEffects {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        let Self { rules_that_discarded_writes, abandoned_expirations, deleted_keys, expiring_keys } = self;
+        rules_that_discarded_writes.is_empty()
+            && *abandoned_expirations == 0
+            && deleted_keys.is_empty()
+            && expiring_keys.is_empty()
+    }
+}
+
 /// Converts a transaction's in-memory changes to storage writes. Depending on a key's `after_delete` setting,
 /// it discards a write that would bring back a logged-out session.
 pub(crate) struct WritePlanner<'a> {

@@ -3,6 +3,7 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -66,12 +67,17 @@ impl<'a> RawCommand<'a> {
     }
 }
 
+thread_local! {
+    /// An empty buffer of the usual size, or none.
+    static SPARE_RECEIVE_BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
 impl CommandReader {
     /// Drops the bytes of the consumed commands from the buffer, and then calls the closure `receive` to
     /// append new input. All complete commands must have been consumed before this call.
     ///
-    /// If the buffer is empty afterward, it is freed. Idle connections therefore need no buffer. Active
-    /// connections get the same few freed blocks from the allocator, and those blocks stay in the CPU cache.
+    /// If the buffer is empty afterward, it is released. Idle connections therefore need no buffer, and active
+    /// ones share their thread's, which stays in the CPU cache.
     pub(crate) fn receive_input<T>(&mut self, receive: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         let consumed = self.argument_ranges.first().map_or(self.parse_offset, |part| part.start);
         if consumed > 0 {
@@ -81,10 +87,16 @@ impl CommandReader {
                 .for_each(|part| *part = part.start - consumed..part.end - consumed);
             self.parse_offset -= consumed;
         }
+        if self.receive_buffer.capacity() == 0 {
+            self.receive_buffer = SPARE_RECEIVE_BUFFER.take();
+        }
         self.receive_buffer.reserve(RECEIVE_BUFFER_BYTES);
         let received = receive(&mut self.receive_buffer);
         if self.receive_buffer.is_empty() {
-            self.receive_buffer = Vec::new();
+            let buffer = std::mem::take(&mut self.receive_buffer);
+            if buffer.capacity() == RECEIVE_BUFFER_BYTES {
+                SPARE_RECEIVE_BUFFER.set(buffer);
+            }
             self.argument_ranges.shrink_to(ARGUMENT_LIST_CAPACITY_WHEN_IDLE);
         }
         received
