@@ -100,7 +100,8 @@ def test_release_of_a_lock_does_not_overtake_a_write(cluster, stack, write):
         assert ([holder.read() for _ in commands][-1], busy.read()) == (1, None)
 
 
-def test_read_does_not_overtake_the_acquisition_of_a_lock(cluster, stack):
+@pytest.mark.parametrize("read", ["GET", "GETEX"])
+def test_read_does_not_overtake_the_acquisition_of_a_lock(cluster, stack, read):
     waiter, holder = (stack.enter_context(cluster.nodes[0].connect()) for _ in range(2))
     release = "for _ = 1, 2000000 do end redis.call('SET', KEYS[1], 'new') return redis.call('DEL', KEYS[2])"
     outcomes = set()
@@ -108,7 +109,7 @@ def test_read_does_not_overtake_the_acquisition_of_a_lock(cluster, stack):
         data, lock = f"handed:{index}", f"handover:{index}"
         assert holder("MSET", data, "old", lock, 1) == "OK"
         holder.send([("EVAL", release, 2, data, lock)])
-        attempt = [("SET", lock, 2, "NX"), ("GET", data)]
+        attempt = [("SET", lock, 2, "NX"), (read, data)]
         while (replies := waiter.pipeline(attempt))[0] is None:
             pass
         outcomes.add((*replies, holder.read()))

@@ -10,7 +10,7 @@
 pub(crate) enum Access {
     #[default]
     Read,
-    /// Libraries send one with every request, so it never waits.
+    /// Libraries send one with every request, so it waits for no other write except `Acquire`.
     TtlChange,
     Command,
     /// A command that may take a lock.
@@ -31,10 +31,11 @@ impl Access {
     pub(crate) fn must_precede(self, later: Self) -> bool {
         use Access::{Acquire, Command, Multi, Read, Release, Script, TtlChange};
         match (self, later) {
-            (Acquire, Read) | (TtlChange, Release | Multi) => true,
+            (Acquire, _) => later != Acquire,
+            (TtlChange, Release | Multi) => true,
             (Read | TtlChange, _)
             | (_, Read | TtlChange)
-            | (Command | Acquire | Release, Command | Acquire)
+            | (Command | Release, Command | Acquire)
             | (Release, Release)
             | (Script, Script) => false,
             _ => true,
