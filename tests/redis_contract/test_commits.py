@@ -2,6 +2,7 @@
 
 import json
 import secrets
+import time
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 
@@ -60,14 +61,57 @@ def test_listing_shows_each_renamed_key_once(cluster, stack):
     assert min(steps) > 0
 
 
-def test_session_limit_rejects_all_logins_of_a_transaction_or_none(binaries, stack, tmp_path):
-    cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=3)).start()
-    cluster.cli("policy", "set", "redis", "--sessions-max", "3", "--refuse", "--consistency", "all")
+@pytest.mark.parametrize("cluster", ["one_node", "five_nodes"], indirect=True)
+def test_keys_with_one_deadline_leave_a_listing_together(cluster, stack):
     client = stack.enter_context(cluster.nodes[0].connect())
-    for user in range(10):
-        keys = [f"sess:{secrets.token_hex(16)}" for _ in range(4)]
-        pairs = [part for key in keys for part in (key, json.dumps({"passport": {"user": f"user-{user}"}}))]
-        assert isinstance(client("MSET", *pairs), Error)
+    client("SELECT", 8)
+    keys = [f"expiring:{index}" for index in range(20)]
+    for count in [lambda: client("DBSIZE"), lambda: len(client("KEYS", "*"))] * 3:
+        deadline = int(time.time() * 1_000) + 200
+        client.pipeline([("MULTI",), *(("SET", key, 1, "PXAT", deadline) for key in keys), ("EXEC",)])
+        assert set(iter(count, 0)) <= {len(keys)}
+
+
+@pytest.fixture(scope="module")
+def limited(binaries, tmp_path_factory):
+    """Connections to five nodes that reject a user's third session."""
+    with Cluster(binaries, tmp_path_factory.mktemp("limited"), eu=5) as cluster:
+        cluster.start().cli("policy", "set", "redis", "--sessions-max", "2", "--refuse", "--consistency", "all")
+        yield [cluster.enter_context(node.connect()) for node in cluster.nodes]
+
+
+def new_logins(count):
+    """Returns the keys and the value for sessions of a new user."""
+    keys = [f"sess:{secrets.token_hex(16)}" for _ in range(count)]
+    return keys, json.dumps({"passport": {"user": secrets.token_hex(8)}})
+
+
+def mset(keys, value):
+    return ("MSET", *(part for key in keys for part in (key, value)))
+
+
+def test_session_limit_rejects_all_logins_of_a_transaction_or_none(limited):
+    for client in limited * 2:
+        keys, value = new_logins(3)
+        assert isinstance(client(*mset(keys, value)), Error)
         assert client("EXISTS", *keys) == 0
         # The rejected logins occupy no place.
-        assert (client("MSET", *pairs[2:]), client("EXISTS", *keys)) == ("OK", 3)
+        assert (client(*mset(keys[1:], value)), client("EXISTS", *keys)) == ("OK", 2)
+
+
+def test_session_limit_admits_exactly_the_concurrent_logins_that_fit(limited):
+    for size in [1, 2] * 15:
+        keys, value = new_logins(size * len(limited))
+        groups = [keys[index :: len(limited)] for index in range(len(limited))]
+        for client, group in zip(limited, groups, strict=True):
+            client.send([mset(group, value)])
+        admitted = [key for client, group in zip(limited, groups, strict=True) if client.read() == "OK" for key in group]
+        assert (len(admitted), [key for key in keys if limited[0]("EXISTS", key)]) == (2, sorted(admitted, key=keys.index))
+
+
+def test_transaction_may_reuse_the_place_of_a_session_that_it_overwrites(limited):
+    for client in limited:
+        (first, second, third), value = new_logins(3)
+        assert client(*mset([first, second], value)) == "OK"
+        assert client("MSET", first, new_logins(0)[1], third, value) == "OK"
+        assert client("MGET", second, third) == [value.encode()] * 2

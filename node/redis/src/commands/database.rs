@@ -94,8 +94,7 @@ impl ClientContext {
     }
 
     async fn list_all_keys(&self, permit: &RequestPermit<'_>, pattern: &[u8]) -> CommandResult {
-        let service = &self.server_state.key_service;
-        let listing = service.begin_listing(permit).await?;
+        let listing = self.server_state.key_service.begin_listing(permit).await?;
         let mut keys = Vec::new();
         let mut key_count = 0;
         let mut bytes = self.buffer_memory_account.track_memory(0);
@@ -112,7 +111,7 @@ impl ClientContext {
         };
         let mut after = None;
         loop {
-            let scanned = service.scan_keys(permit, after, SCAN_COUNT_MAX).await?;
+            let scanned = listing.scan_keys(after, SCAN_COUNT_MAX).await?;
             after = scanned.next_cursor;
             key_count += scanned.key_count();
             let unnamed_count = scanned.keys_without_stored_name;

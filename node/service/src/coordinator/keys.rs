@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_model::command::{Changes, Create};
-use sojourn_model::directory::{NamespacePolicy, period};
+use sojourn_model::directory::{NamespacePolicy, SessionLimitAction, period};
 use sojourn_model::session::{
     AuthState, Key, SessionIdSecretHash, SessionLimits, SessionValidity, SessionView,
 };
@@ -49,6 +49,11 @@ pub enum RedisKeyStatus {
 pub struct RedisKeyPolicy(Arc<EffectivePolicy>);
 
 impl RedisKeyPolicy {
+    pub(crate) fn rejects_excess_logins(&self) -> bool {
+        let policy = self.namespace_policy();
+        policy.sessions_max() > 0 && policy.session_limit_action() == SessionLimitAction::Refuse
+    }
+
     pub(crate) fn namespace_policy(&self) -> &NamespacePolicy {
         &self.0.policy
     }

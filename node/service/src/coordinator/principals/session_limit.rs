@@ -82,7 +82,7 @@ impl RequestCoordinator {
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let policy = self.load_policy(name.namespace).await?;
-        if policy.sessions_max() == 0 || policy.session_limit_action() != SessionLimitAction::Refuse {
+        if policy.sessions_max() == 0 {
             return Ok(());
         }
         let mut others = self.load_listed_sessions(name).await?;

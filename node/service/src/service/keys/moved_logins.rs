@@ -14,7 +14,7 @@ use super::key_state::TransactionKeyState;
 use super::{RedisKeyService, RedisKeyStatus};
 use crate::coordinator::{PrincipalName, RedisLoginId};
 
-/// A login that continues the login of a key that the same transaction deletes, or of the same key in Redis.
+/// A login that continues the login of a key that the same transaction deletes or gives to another user, or of the same key in Redis.
 #[derive(Clone, Debug)]
 pub(super) struct MovedLogin {
     pub(super) previous_key: Key,
@@ -26,7 +26,7 @@ pub(super) struct MovedLogin {
 pub(super) type MovedLogins = BTreeMap<Key, MovedLogin>;
 
 impl RedisKeyService {
-    /// Pairs the logins in `writes` with the deleted keys of the same users, and gives them their original times and IDs.
+    /// Pairs the logins in `writes` with the keys that the same users leave, and gives them their original times and IDs.
     /// Returns `None` if such a key has been logged out since its status was read.
     pub(super) async fn find_moved_logins(
         &self,
@@ -39,12 +39,13 @@ impl RedisKeyService {
         let mut deleted_by_user = BTreeMap::<_, Vec<_>>::new();
         for (index, write) in writes.iter() {
             let deleted = &keys[*index];
-            if matches!(
-                (&write.action, statuses[*index]),
-                (RedisKeyAction::Delete { .. }, RedisKeyStatus::Live { .. })
-            ) && let Some(auth) =
-                SessionView::open(&deleted.encoded_record, &coordinator.decode_limits)?.into_auth_state()?
+            let next_login = write.changes.set_auth.as_ref();
+            if (matches!(write.action, RedisKeyAction::Delete { .. }) || next_login.is_some())
+                && matches!(statuses[*index], RedisKeyStatus::Live { .. })
+                && let Some(auth) = SessionView::open(&deleted.encoded_record, &coordinator.decode_limits)?
+                    .into_auth_state()?
                 && !auth.principal.is_empty()
+                && next_login.is_none_or(|next| next.principal != auth.principal)
             {
                 deleted_by_user.entry(auth.principal.clone()).or_default().push((deleted, auth));
             }

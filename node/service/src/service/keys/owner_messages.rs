@@ -9,6 +9,7 @@ use sojourn_model::session::{Key, Partition, ReplicaId};
 
 use super::ScanResult;
 use super::moved_logins::MovedLogins;
+use super::scan::ScanOptions;
 use crate::coordinator::RequestPriority;
 
 /// A request to a partition's owner, the replica that commits the partition's Redis writes in its region. All
@@ -46,7 +47,7 @@ pub(super) enum PartitionOwnerOperation {
     Scan {
         partition: Partition,
         records_max: usize,
-        include_key_names: bool,
+        options: ScanOptions,
     },
     /// Returns the cached scripts with these hashes, as records.
     FetchScripts(Vec<Bytes>),

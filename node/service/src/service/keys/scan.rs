@@ -25,6 +25,13 @@ const CONCURRENT_PARTITION_SCANS_MAX: usize = 16;
 /// The maximum number of record keys in a [`ScanResult`].
 pub(super) const LISTED_KEYS_MAX: usize = 100_000;
 
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ScanOptions {
+    pub(super) include_names: bool,
+    /// The time at which keys must be live. Without it, each page uses the current time.
+    pub(super) at_ms: Option<u64>,
+}
+
 /// The result of scanning part of a namespace for live Redis keys: the names found, key counts, and a cursor
 /// for resuming the scan.
 #[derive(Clone, Debug, Default)]
@@ -83,6 +90,16 @@ impl RedisKeyService {
         after: Option<Key>,
         records: usize,
     ) -> Result<ScanResult, Failure> {
+        self.scan_keys_at(permit, after, records, None).await
+    }
+
+    pub(super) async fn scan_keys_at(
+        &self,
+        permit: &RequestPermit<'_>,
+        after: Option<Key>,
+        records: usize,
+        at_ms: Option<u64>,
+    ) -> Result<ScanResult, Failure> {
         // Listing needs the export role, because the name of a key that stores a session is that session's
         // ID.
         permit.require_role(Role::Export)?;
@@ -99,7 +116,7 @@ impl RedisKeyService {
                     partition,
                     after.filter(|_| partition.0 == first_partition),
                     remaining,
-                    true,
+                    ScanOptions { include_names: true, at_ms },
                 )
                 .await?,
             );
@@ -112,10 +129,18 @@ impl RedisKeyService {
 
     /// Counts all keys in the permit's namespace exactly. This reads every record in the region once.
     pub async fn count_keys(&self, permit: &RequestPermit<'_>) -> Result<ScanResult, Failure> {
+        self.count_keys_at(permit, None).await
+    }
+
+    pub(super) async fn count_keys_at(
+        &self,
+        permit: &RequestPermit<'_>,
+        at_ms: Option<u64>,
+    ) -> Result<ScanResult, Failure> {
         permit.require_role(Role::Read)?;
         self.check_ready()?;
         let namespace: &Arc<str> = &permit.namespace().into();
-        let count_one = |partition| self.count_keys_in_partition(namespace, Partition(partition));
+        let count_one = |partition| self.count_keys_in_partition(namespace, Partition(partition), at_ms);
         let partitions = stream::iter(0..Partition::global(self.coordinator.partition_count).0);
         let add = |mut sum: ScanResult, scanned| async move {
             sum.merge_page(scanned);
@@ -132,6 +157,7 @@ impl RedisKeyService {
         &self,
         namespace: &Arc<str>,
         partition: Partition,
+        at_ms: Option<u64>,
     ) -> Result<ScanResult, Failure> {
         let mut scanned = ScanResult::default();
         loop {
@@ -141,7 +167,7 @@ impl RedisKeyService {
                     partition,
                     scanned.next_cursor,
                     RECORDS_EXAMINED_PER_SCAN_MAX,
-                    false,
+                    ScanOptions { include_names: false, at_ms },
                 )
                 .await?,
             );
@@ -157,9 +183,9 @@ impl RedisKeyService {
         partition: Partition,
         after: Option<Key>,
         records_max: usize,
-        include_key_names: bool,
+        options: ScanOptions,
     ) -> Result<ScanResult, Failure> {
-        let operation = PartitionOwnerOperation::Scan { partition, records_max, include_key_names };
+        let operation = PartitionOwnerOperation::Scan { partition, records_max, options };
         let request = PartitionOwnerRequest {
             namespace: namespace.clone(),
             record_keys: after.into_iter().collect(),
@@ -178,7 +204,7 @@ impl RedisKeyService {
         partition: Partition,
         after: Option<Key>,
         records_max: usize,
-        include_names: bool,
+        ScanOptions { include_names, at_ms }: ScanOptions,
     ) -> Result<ScanResult, Failure> {
         let coordinator = &self.coordinator;
         let policy = coordinator.load_namespace_policy_for_redis(namespace).await?;
@@ -191,7 +217,7 @@ impl RedisKeyService {
                 .engine
                 .scan_without_cold_tombstones(partition, u64::MAX, scanned.next_cursor, page_size)
                 .await?;
-            let now_ms = coordinator.engine.trusted_wall_ms()?;
+            let now_ms = at_ms.map_or_else(|| coordinator.engine.trusted_wall_ms(), Ok)?;
             for (key, record) in &page {
                 scanned.examined_record_count += 1;
                 scanned.next_cursor = Some(*key);

@@ -44,7 +44,7 @@ impl RedisKeyService {
             let end =
                 partitions.min(counted.saturating_add(counted.clamp(1, CONCURRENT_SAMPLED_PARTITIONS_MAX)));
             let counts = (counted..end)
-                .map(|partition| self.count_keys_in_partition(&namespace, Partition(partition)));
+                .map(|partition| self.count_keys_in_partition(&namespace, Partition(partition), None));
             try_join_all(counts).await?.into_iter().for_each(|scanned| sum.merge_page(scanned));
             counted = end;
         }

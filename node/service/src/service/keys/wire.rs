@@ -21,6 +21,7 @@ use super::owner_messages::{
     CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse, PreparedWrites,
     ReadRequest,
 };
+use super::scan::ScanOptions;
 use super::{RedisKeyService, ScanResult};
 use crate::coordinator::{CausalToken, RequestPriority};
 
@@ -112,12 +113,13 @@ pub(super) fn encode_request(request: PartitionOwnerRequest, timeout: Duration) 
             coordinator_replica_id: coordinator.0.into(),
             commit: Some(encode_commit(commit)),
         }),
-        PartitionOwnerOperation::Scan { partition, records_max, include_key_names } => {
+        PartitionOwnerOperation::Scan { partition, records_max, options } => {
             let records_max = u32::try_from(records_max).unwrap_or(u32::MAX);
             Kind::Scan(pb::ScanKeys {
                 partition: partition.0.into(),
                 records_max,
-                wants_names: include_key_names,
+                wants_names: options.include_names,
+                at_ms: options.at_ms.unwrap_or_default(),
             })
         }
     };
@@ -158,12 +160,12 @@ fn decode_request(request: pb::KeyRequest) -> Option<PartitionOwnerRequest> {
             coordinator: ReplicaId(coordinator_replica_id.try_into().ok()?),
             commit: decode_commit(commit?, &namespace, record_keys.len())?,
         },
-        Kind::Scan(pb::ScanKeys { partition, records_max, wants_names: include_key_names }) => {
+        Kind::Scan(pb::ScanKeys { partition, records_max, wants_names, at_ms }) => {
             let partition = Partition(partition.try_into().ok()?);
             PartitionOwnerOperation::Scan {
                 partition,
                 records_max: records_max.try_into().ok()?,
-                include_key_names,
+                options: ScanOptions { include_names: wants_names, at_ms: (at_ms > 0).then_some(at_ms) },
             }
         }
     };

@@ -27,6 +27,8 @@ pub struct Listing<'a> {
     permit: &'a RequestPermit<'a>,
     watch: CommitWatch,
     failover_status: FailoverStatus,
+    /// Keys that expire later are listed, so that those with one deadline disappear together.
+    started_at_ms: u64,
 }
 
 /// What replaces the scan's results for the keys of concurrent transactions.
@@ -45,14 +47,20 @@ impl RedisKeyService {
         permit.require_role(Role::Read)?;
         self.check_ready()?;
         let failover_status = self.wait_for_membership(self.default_deadline()).await?;
-        Ok(Listing { service: self, permit, watch: self.replication.staged_keys().watch(), failover_status })
+        Ok(Listing {
+            service: self,
+            permit,
+            watch: self.replication.staged_keys().watch(),
+            failover_status,
+            started_at_ms: self.coordinator.engine.trusted_wall_ms()?,
+        })
     }
 
     /// Unstable. Returns the number of keys in the permit's namespace.
     #[doc(hidden)]
     pub async fn count_keys_atomically(&self, permit: &RequestPermit<'_>) -> Result<u64, Failure> {
         let listing = self.begin_listing(permit).await?;
-        let scanned = self.count_keys(permit).await?;
+        let scanned = self.count_keys_at(permit, Some(listing.started_at_ms)).await?;
         let Some(correction) = listing.finish(scanned.key_count(), false).await? else {
             return Ok(scanned.key_count());
         };
@@ -76,6 +84,14 @@ impl RedisKeyService {
 }
 
 impl Listing<'_> {
+    /// Returns a page like [`RedisKeyService::scan_keys`].
+    ///
+    /// # Errors
+    /// The client lacks the `export` role, or a partition cannot be read.
+    pub async fn scan_keys(&self, after: Option<Key>, records: usize) -> Result<ScanResult, Failure> {
+        self.service.scan_keys_at(self.permit, after, records, Some(self.started_at_ms)).await
+    }
+
     /// Call this after the scan, which has found `key_count` keys. Returns `None` for a database that is too large.
     ///
     /// # Errors
@@ -157,9 +173,14 @@ impl Listing<'_> {
         let mut result = ScanResult::default();
         if !record.is_empty() {
             let policy = service.coordinator.load_namespace_policy_for_redis(namespace).await?;
-            let now_ms = service.coordinator.engine.trusted_wall_ms()?;
             service
-                .scan_record((namespace, &policy), (key, &record), now_ms, include_names, &mut result)
+                .scan_record(
+                    (namespace, &policy),
+                    (key, &record),
+                    self.started_at_ms,
+                    include_names,
+                    &mut result,
+                )
                 .await?;
         }
         Ok((key, uncertainty, result))

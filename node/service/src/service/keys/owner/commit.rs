@@ -100,6 +100,7 @@ impl RedisKeyService {
         let Some(records) = self.lock_unchanged_records(keys, &commit, holder).await? else {
             return Ok(ControlFlow::Break(PartitionOwnerResponse::Conflict));
         };
+        let has_login = commit.writes.iter().any(|(_, write)| write.changes.set_auth.is_some());
         let mut commands = Vec::with_capacity(commit.writes.len());
         let mut logins = LoginFollowUps::default();
         let renamed_keys: BTreeSet<Key> =
@@ -118,6 +119,13 @@ impl RedisKeyService {
             let logged_out_record = is_logout.then(|| record.clone());
             logins.ended.extend(ended_login.map(|auth| EndedLogin { key: *key, auth, logged_out_record }));
             commands.push((*key, Command::WriteRedisKey(write)));
+        }
+        if has_login && policy.rejects_excess_logins() {
+            // The user's next login may be checked at any member. This key is in the partition of the session lists.
+            let global_keys = [self.coordinator.last_backup_key()];
+            if !Box::pin(self.wait_for_earlier_writes(&global_keys, deadline)).await {
+                return Ok(ControlFlow::Break(PartitionOwnerResponse::NotOwner));
+            }
         }
         Ok(ControlFlow::Continue(CheckedCommit {
             policy,

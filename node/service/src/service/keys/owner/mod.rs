@@ -66,13 +66,12 @@ impl RedisKeyService {
                 self.flush_local_scripts();
                 Ok(PartitionOwnerResponse::Done)
             }
-            PartitionOwnerOperation::Scan { partition, records_max, include_key_names } => {
+            PartitionOwnerOperation::Scan { partition, records_max, options } => {
                 if self.wait_for_leases(&[partition], false).await.is_none() {
                     return Ok(PartitionOwnerResponse::NotOwner);
                 }
                 let after = record_keys.first().copied();
-                let scan =
-                    self.scan_local_partition(&namespace, partition, after, records_max, include_key_names);
+                let scan = self.scan_local_partition(&namespace, partition, after, records_max, options);
                 Ok(PartitionOwnerResponse::ScanPage(Box::pin(scan).await?))
             }
         }

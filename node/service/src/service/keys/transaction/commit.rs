@@ -1,6 +1,6 @@
 //! Authorizes a transaction's writes, and chooses how to commit them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -9,14 +9,12 @@ use sojourn_model::command::{RedisKeyAction, RedisKeyWrite};
 use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner};
 
 use super::Transaction;
-use crate::coordinator::{PrincipalName, RedisKeyPolicy};
+use crate::coordinator::RedisKeyPolicy;
 use crate::service::RequestPermit;
 use crate::service::keys::RedisKeyStatus;
 use crate::service::keys::imported_logins::imported_login;
 use crate::service::keys::moved_logins::{self, MovedLogins};
-use crate::service::keys::owner_messages::{
-    CommitRequest, PartitionOwnerOperation, PartitionOwnerResponse, is_delete,
-};
+use crate::service::keys::owner_messages::{CommitRequest, PartitionOwnerOperation, PartitionOwnerResponse};
 use crate::service::keys::record::record_version;
 
 impl Transaction<'_> {
@@ -39,7 +37,9 @@ impl Transaction<'_> {
                 self.service.find_moved_logins(&self.namespace, &self.key_states, statuses, &mut writes);
             let Some(found) = Box::pin(find).await? else { return Ok(PartitionOwnerResponse::Conflict) };
             moved.extend(found);
-            Box::pin(self.check_session_limits(&writes)).await?;
+        }
+        if policy.rejects_excess_logins() && !Box::pin(self.admit_logins(&writes)).await? {
+            return Ok(PartitionOwnerResponse::NotOwner);
         }
         // Authorize every write before sending any, so that a denied write leaves all keys unchanged.
         let mut audit_entries = Vec::new();
@@ -68,23 +68,6 @@ impl Transaction<'_> {
             audit_entries.into_iter().for_each(|entry| permit.caller().finish_audit(Some(entry), failed));
         }
         outcome
-    }
-
-    /// Applies the session limit to each user whom the transaction logs in to several keys.
-    async fn check_session_limits(&self, writes: &[(usize, RedisKeyWrite)]) -> Result<(), Failure> {
-        let mut login_counts = BTreeMap::<&str, usize>::new();
-        let mut written = BTreeSet::new();
-        for (index, write) in writes.iter().filter(|(_, it)| it.changes.set_auth.is_some() || is_delete(it)) {
-            written.insert(self.key_states[*index].record_key);
-            if let Some(auth) = write.changes.set_auth.as_ref().filter(|auth| !auth.principal.is_empty()) {
-                *login_counts.entry(&auth.principal).or_default() += 1;
-            }
-        }
-        for (principal, count) in login_counts.into_iter().filter(|(_, count)| *count > 1) {
-            let name = PrincipalName { namespace: &self.namespace, principal };
-            self.service.coordinator.check_room_for_logins(name, count, &written, self.deadline).await?;
-        }
-        Ok(())
     }
 
     /// Returns whether the write of a transaction with one key is staged.

@@ -9,6 +9,7 @@
 
 mod commit;
 mod interrupted_logout;
+mod login_limit;
 mod snapshot;
 mod staged;
 mod unfinalized;
@@ -30,6 +31,7 @@ use sojourn_replication::PartitionOwner;
 use tokio::sync::SemaphorePermit;
 
 use self::interrupted_logout::{InterruptedLogout, Repetition};
+use self::login_limit::LoginLock;
 pub use self::snapshot::KeySnapshot;
 pub(super) use self::unfinalized::{UnfinalizedCommits, owner_changed_mid_write_error};
 use super::accounting::method_of_failed_request;
@@ -87,6 +89,7 @@ struct Transaction<'a> {
     /// The keys that this transaction has asked to lock, grouped by the node that manages their locks. The
     /// locks are released when the transaction is dropped.
     locked_keys: Vec<(PartitionOwner, Vec<Key>)>,
+    login_locks: Vec<LoginLock>,
     /// This transaction's share of `RedisKeyService::record_memory_budget`.
     memory_permits: Vec<SemaphorePermit<'a>>,
     interrupted_logout: Option<InterruptedLogout>,
@@ -151,6 +154,7 @@ impl<'a> Transaction<'a> {
             ownership_term: 0,
             key_states: Vec::new(),
             locked_keys: Vec::new(),
+            login_locks: Vec::new(),
             memory_permits: Vec::new(),
             interrupted_logout: None,
         }
@@ -578,6 +582,7 @@ impl<'a> Transaction<'a> {
     }
 
     fn release_locks(&mut self) {
+        self.release_login_locks();
         for (owner, record_keys) in self.locked_keys.drain(..) {
             self.service.abort_transaction(owner, record_keys, self.id);
         }
