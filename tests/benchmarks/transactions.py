@@ -22,6 +22,7 @@ from tests.support.processes import run
 from tests.support.resp import Command
 
 ROUNDS = 5
+BURSTS = 10
 CONNECTIONS = 48
 SESSION = "sess:aaaaaaaaaaaaaaaaaaaa__rand_int__"
 RATE_LIMIT = "local hits = redis.call('INCR', KEYS[1]) redis.call('PEXPIRE', KEYS[1], 60000) return hits"
@@ -32,10 +33,8 @@ def region_cpu_us(cluster: Cluster) -> float:
     return cpu_us(node.process.pid for node in cluster.nodes)
 
 
-def command_cpu_us(count: int, command: Command, cluster: Cluster) -> float:
-    before = region_cpu_us(cluster)
+def send_commands(count: int, command: Command, cluster: Cluster) -> None:
     run("redis-benchmark", "-p", cluster.nodes[0].redis_port, "-c", CONNECTIONS, "-n", count, "-r", 5_000, *command)
-    return (region_cpu_us(cluster) - before) / count
 
 
 def logout_cpu_us(cluster: Cluster) -> float:
@@ -60,15 +59,30 @@ def read_latency_ms(ahead: list[Command], cluster: Cluster) -> float:
         return (time.monotonic() - started) * 1_000
 
 
-MEASUREMENTS: dict[str, Callable[[Cluster], float]] = {
-    "`SET`, µs of CPU": partial(command_cpu_us, 30_000, ("SET", SESSION, "x" * 512, "EX", 3_600)),
-    "`GET`, µs of CPU": partial(command_cpu_us, 80_000, ("GET", SESSION)),
-    "Rate limiter's script, µs of CPU": partial(command_cpu_us, 4_000, ("EVAL", RATE_LIMIT, 1, "limit:__rand_int__")),
-    "`MSET` of two keys, µs of CPU": partial(command_cpu_us, 2_000, ("MSET", "a:__rand_int__", 1, "b:__rand_int__", 1)),
-    "Logout of a user's session, µs of CPU": logout_cpu_us,
-    "Read behind 200 scripts, ms": partial(read_latency_ms, [("EVAL", RATE_LIMIT, 1, key) for key in LIMITS]),
+def compare_in_bursts(count: int, command: Command, clusters: list[Cluster]) -> list[float]:
+    """Short turns expose both builds to the same machine noise. The time between turns counts, because checkpoints run then."""
+    before = [region_cpu_us(cluster) for cluster in clusters]
+    for turn in range(BURSTS):
+        for cluster in clusters[:: 1 if turn % 2 else -1]:
+            send_commands(count, command, cluster)
+    return [(region_cpu_us(it) - start) / count / BURSTS for it, start in zip(clusters, before, strict=True)]
+
+
+def compare_in_turn(measure: Callable[[Cluster], float], clusters: list[Cluster]) -> list[float]:
+    return [measure(cluster) for cluster in clusters]
+
+
+MEASUREMENTS: dict[str, Callable[[list[Cluster]], list[float]]] = {
+    "`SET`, µs of CPU": partial(compare_in_bursts, 5_000, ("SET", SESSION, "x" * 512, "EX", 3_600)),
+    "`GET`, µs of CPU": partial(compare_in_bursts, 20_000, ("GET", SESSION)),
+    "Rate limiter's script, µs of CPU": partial(compare_in_bursts, 500, ("EVAL", RATE_LIMIT, 1, "limit:__rand_int__")),
+    "`MSET` of two keys, µs of CPU": partial(compare_in_bursts, 300, ("MSET", "a:__rand_int__", 1, "b:__rand_int__", 1)),
+    "Logout of a user's session, µs of CPU": partial(compare_in_turn, logout_cpu_us),
+    "Read behind 200 scripts, ms": partial(
+        compare_in_turn, partial(read_latency_ms, [("EVAL", RATE_LIMIT, 1, key) for key in LIMITS])
+    ),
     "Read behind 200 `INCR` and `PEXPIRE` pairs, ms": partial(
-        read_latency_ms, [command for key in LIMITS for command in (("INCR", key), ("PEXPIRE", key, 60_000))]
+        compare_in_turn, partial(read_latency_ms, [it for key in LIMITS for it in (("INCR", key), ("PEXPIRE", key, 60_000))])
     ),
 }
 
@@ -77,13 +91,14 @@ def main(builds: list[Path]) -> None:
     with ExitStack() as stack:
         directories = [Path(stack.enter_context(tempfile.TemporaryDirectory())) for _ in builds]
         clusters = [stack.enter_context(Cluster(*it, eu=3)).start() for it in zip(builds, directories, strict=True)]
-        print("Median (range): new, old, and their ratio")
-        for name, measure in MEASUREMENTS.items():
+        print("Medians of the rounds: new, old, and their ratio with its range")
+        for name, compare in MEASUREMENTS.items():
             # The first round only warms up.
-            rounds = [[measure(cluster) for cluster in clusters] for _ in range(ROUNDS + 1)][1:]
-            new, old = zip(*rounds, strict=True)
-            cells = [f"{statistics.median(it):.0f} ({min(it):.0f} to {max(it):.0f})" for it in (new, old)]
-            print("", name, *cells, f"{statistics.median(new) / statistics.median(old):.2f}", "", sep=" | ", flush=True)
+            rounds = [compare(clusters) for _ in range(ROUNDS + 1)][1:]
+            ratios = [new / old for new, old in rounds]
+            cells = [f"{statistics.median(it):,.0f}" for it in zip(*rounds, strict=True)]
+            ratio = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
+            print("", name, *cells, ratio, "", sep=" | ", flush=True)
 
 
 if __name__ == "__main__":
