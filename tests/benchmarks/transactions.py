@@ -76,13 +76,16 @@ MEASUREMENTS: dict[str, Callable[[list[Cluster]], list[float]]] = {
     "`SET`, µs of CPU": partial(compare_in_bursts, 5_000, ("SET", SESSION, "x" * 512, "EX", 3_600)),
     "`GET`, µs of CPU": partial(compare_in_bursts, 20_000, ("GET", SESSION)),
     "Rate limiter's script, µs of CPU": partial(compare_in_bursts, 500, ("EVAL", RATE_LIMIT, 1, "limit:__rand_int__")),
-    "`MSET` of two keys, µs of CPU": partial(compare_in_bursts, 300, ("MSET", "a:__rand_int__", 1, "b:__rand_int__", 1)),
+    "`MSET` of two keys, µs of CPU": partial(
+        compare_in_bursts, 300, ("MSET", "a:__rand_int__", 1, "b:__rand_int__", 1)
+    ),
     "Logout of a user's session, µs of CPU": partial(compare_in_turn, logout_cpu_us),
     "Read behind 200 scripts, ms": partial(
         compare_in_turn, partial(read_latency_ms, [("EVAL", RATE_LIMIT, 1, key) for key in LIMITS])
     ),
     "Read behind 200 `INCR` and `PEXPIRE` pairs, ms": partial(
-        compare_in_turn, partial(read_latency_ms, [it for key in LIMITS for it in (("INCR", key), ("PEXPIRE", key, 60_000))])
+        compare_in_turn,
+        partial(read_latency_ms, [it for key in LIMITS for it in (("INCR", key), ("PEXPIRE", key, 60_000))]),
     ),
 }
 

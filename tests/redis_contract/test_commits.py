@@ -105,8 +105,9 @@ def test_session_limit_admits_exactly_the_concurrent_logins_that_fit(limited):
         groups = [keys[index :: len(limited)] for index in range(len(limited))]
         for client, group in zip(limited, groups, strict=True):
             client.send([mset(group, value)])
-        admitted = [key for client, group in zip(limited, groups, strict=True) if client.read() == "OK" for key in group]
-        assert (len(admitted), [key for key in keys if limited[0]("EXISTS", key)]) == (2, sorted(admitted, key=keys.index))
+        replies = [client.read() for client in limited]
+        assert replies.count("OK") * size == 2
+        assert [limited[0]("EXISTS", *group) for group in groups] == [size * (reply == "OK") for reply in replies]
 
 
 def test_transaction_may_reuse_the_place_of_a_session_that_it_overwrites(limited):
