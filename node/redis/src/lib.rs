@@ -24,7 +24,6 @@ mod connection;
 mod discards;
 mod error;
 mod events;
-mod expired_keys;
 mod failover;
 mod forwarded;
 #[doc(hidden)]

@@ -100,7 +100,7 @@ impl RedisServer {
             abandoned_expirations: 0.into(),
             write_after_logout_reporter: WriteAfterLogoutReporter::default(),
             namespace_by_database: (0..DATABASE_COUNT).map(namespace).collect(),
-            key_event_notifier: KeyEventNotifier::new(pubsub_broker.clone()),
+            key_event_notifier: KeyEventNotifier::new(pubsub_broker.clone(), env.clock.clone()),
             pubsub_broker,
             script_cache: Arc::new(ScriptCache::default()),
             script_limiter: ScriptConcurrencyLimiter::default(),
@@ -117,6 +117,7 @@ impl RedisServer {
         };
         let server_state = Arc::new(shared);
         server_state.key_service.share_scripts(server_state.script_cache.clone());
+        server_state.key_service.set_expiry_standby(server_state.key_event_notifier.standby.clone());
         server_state.key_service.set_command_executor(&server_state);
         Self { server_state, env, open_connections: TaskTracker::new() }
     }
@@ -132,7 +133,7 @@ impl RedisServer {
     async fn spawn_tasks_and_accept(self, mut listener: RedisListener, stopping: CancellationToken) {
         // Subscribers keep receiving messages until their connections have closed.
         let closed = CancellationToken::new();
-        let _stop_workers = closed.clone().drop_guard();
+        let stop_workers = closed.clone().drop_guard();
         self.env.spawn.spawn_worker_until(
             "redis.broadcasts",
             &closed,
@@ -143,14 +144,26 @@ impl RedisServer {
             &closed,
             complete_logouts(self.server_state.clone()),
         );
+        self.env.spawn.spawn_worker_until(
+            "redis.standby",
+            &closed,
+            self.server_state.clone().exchange_expiry_queues(),
+        );
+        self.env.spawn.spawn_worker_until(
+            "redis.timers",
+            &closed,
+            run_maintenance_loop(self.server_state.clone()),
+        );
         self.env.spawn.spawn_worker(
             "redis.expiries",
             closed.clone(),
-            Box::pin(run_maintenance_loop(self.server_state.clone(), closed)),
+            Box::pin(run_expiry_loop(self.server_state.clone(), closed)),
         );
         self.run_accept_loop(&mut listener, &stopping).await;
         self.open_connections.close();
         self.open_connections.wait().await;
+        drop(stop_workers);
+        self.server_state.hand_over_expiry_queue().await;
     }
 
     /// Accepts connections until `stopping` is canceled, and then closes the port and the connections.
@@ -274,10 +287,9 @@ async fn receive_pubsub_broadcasts(shared: Arc<SharedServerState>) {
     }
 }
 
-async fn run_maintenance_loop(shared: Arc<SharedServerState>, stopping: CancellationToken) {
-    let internal_client = ClientContext::new(shared.clone(), shared.key_service.internal_caller());
-    let mut partitioned_at = None;
-    while stopping.run_until_cancelled(tokio::time::sleep(MAINTENANCE_INTERVAL)).await.is_some() {
+async fn run_maintenance_loop(shared: Arc<SharedServerState>) {
+    loop {
+        tokio::time::sleep(MAINTENANCE_INTERVAL).await;
         shared.pubsub_broker.advance_timers();
         if !shared.is_ready() {
             shared.pubsub_broker.assume_remote_subscribers();
@@ -287,6 +299,14 @@ async fn run_maintenance_loop(shared: Arc<SharedServerState>, stopping: Cancella
         if shared.created_key_counts_by_prefix.lock().has_cached_sessions {
             shared.key_service.counters().redis().note_cached_session();
         }
+    }
+}
+
+/// Runs as a task of its own, because a burst of expiries can take longer than a subscriber's announcement lasts.
+async fn run_expiry_loop(shared: Arc<SharedServerState>, stopping: CancellationToken) {
+    let internal_client = ClientContext::new(shared.clone(), shared.key_service.internal_caller());
+    let mut partitioned_at = None;
+    while stopping.run_until_cancelled(tokio::time::sleep(MAINTENANCE_INTERVAL)).await.is_some() {
         shared.key_event_notifier.emit_expired_events(&internal_client, &mut partitioned_at).await;
     }
 }

@@ -9,6 +9,9 @@ pub use crate::service::id_options::IdOptions;
 pub use crate::service::ids::django_session_id;
 pub use crate::service::keys::command_messages::{BlockCounts, ForwardedCommand, ForwardedReply};
 pub use crate::service::keys::commands::{CommandExecutor, CommandRoute};
+pub use crate::service::keys::expiry_copies::{
+    ExpiryChange, ExpiryStandby, ExpiryUpdate, ExpiryUpdateOutcome,
+};
 pub use crate::service::keys::listing::{Listing, ListingCorrection};
 pub use crate::service::keys::scripts::ScriptStore;
 pub use crate::service::keys::settings::RedisKeySettings;

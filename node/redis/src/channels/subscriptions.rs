@@ -14,8 +14,9 @@ use crate::address::HostPort;
 use crate::protocol::Reply;
 
 /// The maximum number of queued messages per subscriber. As in Redis, a subscriber that falls further behind
-/// is disconnected.
-const QUEUED_MESSAGES_PER_SUBSCRIBER_MAX: usize = 1_024;
+/// is disconnected. One command or one moment can produce an event for each of many keys, faster than any client reads.
+/// The messages also count against the node's limit for client buffers.
+const QUEUED_MESSAGES_PER_SUBSCRIBER_MAX: usize = 250_000;
 /// The memory of a subscription's entries in the indexes, without its name.
 const SUBSCRIPTION_OVERHEAD_BYTES: usize = 256;
 /// The maximum work for matching one subscriber's patterns against one message, in steps of about one byte

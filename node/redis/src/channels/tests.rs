@@ -95,7 +95,7 @@ fn deduplicates_expired_events_only_within_window() {
 
 #[test]
 fn a_subscriber_that_is_too_far_behind_is_disconnected() {
-    for (payload_bytes, delivered) in [(1, 1_024), (100_000, 5)] {
+    for (payload_bytes, delivered, is_disconnected) in [(1, 2_000, false), (100_000, 5, true)] {
         let channels = PubSubBroker::default();
         let (_subscriber, account) = subscribe(
             &channels,
@@ -104,7 +104,7 @@ fn a_subscriber_that_is_too_far_behind_is_disconnected() {
         );
         let news = message("news", &"x".repeat(payload_bytes));
         assert_eq!((0..2_000).map(|_| channels.publish(news.clone())).sum::<usize>(), delivered);
-        assert!(account.close_connection_token().is_cancelled());
+        assert_eq!(account.close_connection_token().is_cancelled(), is_disconnected);
     }
 }
 

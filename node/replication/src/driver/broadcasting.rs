@@ -28,6 +28,14 @@ impl Replication {
         }
     }
 
+    /// Unstable. Returns whether the queue of [`Self::broadcast`] is over half full, so that senders that can wait should.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_broadcast_backlog(&self) -> bool {
+        let outgoing = &self.context.broadcast_queues.outgoing;
+        outgoing.capacity() < outgoing.max_capacity() / 2
+    }
+
     /// Subscribes to the broadcasts that other nodes send.
     #[must_use]
     pub fn subscribe_to_broadcasts(&self) -> broadcast::Receiver<QueuedBroadcast> {

@@ -18,6 +18,7 @@
 //! | `forwarding` | Runs commands on a new or drained node, which has no partitions. |
 //! | `shards` | Finds the shards that a large collection has left behind. |
 //! | `scripts` | Shares the script cache within the region. |
+//! | `expiry_copies` | Sends the names of expiring keys to a standby. |
 //! | `legacy` | Keys that were stored in data format 5. |
 //! | `scan`, `listing`, `statistics`, `maintenance` | Operations on whole databases. |
 
@@ -28,6 +29,7 @@ pub(crate) mod command_messages;
 pub(crate) mod commands;
 mod ended_logins;
 mod evictions;
+pub(crate) mod expiry_copies;
 mod forwarding;
 mod imported_logins;
 mod key_state;
@@ -124,6 +126,7 @@ pub struct RedisKeyService {
     id_cipher: SessionIdCipher,
     settings: OnceLock<RedisKeySettings>,
     scripts: OnceLock<Arc<dyn ScriptStore>>,
+    expiry_standby: OnceLock<Arc<dyn expiry_copies::ExpiryStandby>>,
     command_executor: OnceLock<std::sync::Weak<dyn commands::CommandExecutor>>,
     key_locks: KeyLockTable,
     refresh_pauses: ttl_refresh::RefreshPauses,
@@ -149,6 +152,7 @@ impl RedisKeyService {
             id_cipher: parts.id_cipher,
             settings: OnceLock::new(),
             scripts: OnceLock::new(),
+            expiry_standby: OnceLock::new(),
             command_executor: OnceLock::new(),
             prepared_commits: Default::default(),
             refresh_pauses: Default::default(),

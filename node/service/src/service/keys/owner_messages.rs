@@ -54,6 +54,8 @@ pub(super) enum PartitionOwnerOperation {
     FlushScripts,
     /// Replicates the recipient's lazy TTL refreshes of the keys, and pauses further ones.
     PauseRefreshes,
+    /// Applies an encrypted update to the recipient's copy of the sender's expiry queue.
+    CopyExpiries(Bytes),
 }
 
 /// Reads the keys' records, and locks the keys unless `transaction_id` is 0.

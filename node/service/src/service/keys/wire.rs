@@ -80,6 +80,7 @@ impl ExpectedResponseKind {
             | PartitionOwnerOperation::Finish { .. }
             | PartitionOwnerOperation::StandBy { .. }
             | PartitionOwnerOperation::PauseRefreshes
+            | PartitionOwnerOperation::CopyExpiries(_)
             | PartitionOwnerOperation::FlushScripts => Self::SuccessWithoutData,
             PartitionOwnerOperation::Prepare(_) => Self::Prepared,
             PartitionOwnerOperation::Scan { .. } => Self::ScanPage,
@@ -102,6 +103,7 @@ pub(super) fn encode_request(request: PartitionOwnerRequest, timeout: Duration) 
             Kind::Scripts(pb::AccessScripts { hashes, is_flush: false })
         }
         PartitionOwnerOperation::PauseRefreshes => Kind::PauseRefreshes(pb::PauseRefreshes {}),
+        PartitionOwnerOperation::CopyExpiries(update) => Kind::CopyExpiries(update),
         PartitionOwnerOperation::FlushScripts => {
             Kind::Scripts(pb::AccessScripts { hashes: Vec::new(), is_flush: true })
         }
@@ -148,6 +150,7 @@ fn decode_request(request: pb::KeyRequest) -> Option<PartitionOwnerRequest> {
         }
         Kind::Finish(transaction_id) => PartitionOwnerOperation::Finish { transaction_id },
         Kind::PauseRefreshes(_) => PartitionOwnerOperation::PauseRefreshes,
+        Kind::CopyExpiries(update) => PartitionOwnerOperation::CopyExpiries(update),
         Kind::Scripts(scripts) if scripts.is_flush => PartitionOwnerOperation::FlushScripts,
         Kind::Scripts(scripts) => PartitionOwnerOperation::FetchScripts(scripts.hashes),
         Kind::Commit(commit) if commit.is_abort => {

@@ -62,6 +62,7 @@ impl RedisKeyService {
                 Box::pin(self.pause_local_refreshes(&record_keys)).await?;
                 Ok(PartitionOwnerResponse::Done)
             }
+            PartitionOwnerOperation::CopyExpiries(update) => self.apply_expiry_update(&update),
             PartitionOwnerOperation::FlushScripts => {
                 self.flush_local_scripts();
                 Ok(PartitionOwnerResponse::Done)
