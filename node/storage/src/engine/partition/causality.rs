@@ -74,20 +74,24 @@ impl PartitionState {
         );
     }
 
-    /// Records that a batch of records from a peer may contain `possible_writes`. Call this before merging
-    /// the batch.
-    ///
-    /// The log entries of those writes may arrive later. Until then, this lets a read of a merged record
-    /// include the writes in its causal token.
-    pub(in crate::engine) fn track_writes_in_peer_record_batch(
+    /// Records that a transfer has changed the record at `key`, which may now contain `possible_writes`.
+    pub(in crate::engine) fn track_writes_in_transferred_record(
         &mut self,
+        key: Key,
         possible_writes: &VersionVector,
         now: Duration,
     ) {
-        self.writes_received_ahead_of_log.track_writes_in_peer_record_batch(
+        self.writes_received_ahead_of_log.track_writes_in_transferred_record(
+            key,
             possible_writes,
             self.received_dots.gap_free_version_vector(),
             now,
         );
+    }
+
+    /// Stops tracking the records whose log entries have arrived, which makes room for those of a transfer.
+    pub(in crate::engine) fn prune_writes_ahead_of_log(&mut self, now: Duration) {
+        self.writes_received_ahead_of_log
+            .prune_arrived_and_timed_out_entries(self.received_dots.gap_free_version_vector(), now);
     }
 }

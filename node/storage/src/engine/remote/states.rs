@@ -2,6 +2,7 @@
 //! incomplete records.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use sojourn_model::session::{Key, Partition, Session, VersionVector};
@@ -57,6 +58,22 @@ impl WritesInPeerRecords {
             Self::EachRecord { whole, .. } | Self::Partition { whole, .. } => Some(whole),
         }
     }
+
+    /// Call this under the same lock as the change, because a reader's causal token must cover the record's writes.
+    fn track_writes_in_changed_record(&self, partition: &mut PartitionState, key: Key, now: Duration) {
+        match self {
+            Self::EachRecord { whole, seen } => {
+                if !sojourn_model::injected_bug!(TokenForgetsRepairs) {
+                    partition.track_writes_copied_from_peer(key, (whole, seen), now);
+                }
+            }
+            Self::Unknown { seen } | Self::Partition { seen, .. } => {
+                if !sojourn_model::injected_bug!(TokenForgetsTransfers) {
+                    partition.track_writes_in_transferred_record(key, seen, now);
+                }
+            }
+        }
+    }
 }
 
 /// The result of merging one full state from a peer.
@@ -92,14 +109,8 @@ impl Engine {
     ) -> Result<(), EngineError> {
         let shared = &self.shared;
         let cell = shared.partition_cell(partition).ok_or_else(|| unknown_partition_error(partition))?;
-        if let WritesInPeerRecords::Unknown { seen } | WritesInPeerRecords::Partition { seen, .. } = &covered
-            && !sojourn_model::injected_bug!(TokenForgetsTransfers)
-        {
-            // Record the transfer before any of its records becomes readable, because a reader's causal token
-            // must cover the writes in that record.
-            shared.with_partition_lock(cell, |state| {
-                state.track_writes_in_peer_record_batch(seen, shared.env.clock.monotonic())
-            });
+        if !matches!(covered, WritesInPeerRecords::EachRecord { .. }) {
+            cell.state.lock().prune_writes_ahead_of_log(shared.env.clock.monotonic());
         }
         if cell.state.lock().pending_disk_cleanup().is_some() {
             return Err(EngineError::not_ready(
@@ -216,11 +227,7 @@ impl EngineShared {
                         // The log has no entry for this change, so only a checkpoint can make it durable.
                         partition.mark_record_has_unlogged_writes(key);
                         self.repair_history.lock().push(key, self.config.partition_count);
-                        if let WritesInPeerRecords::EachRecord { whole, seen } = covered
-                            && !sojourn_model::injected_bug!(TokenForgetsRepairs)
-                        {
-                            partition.track_writes_copied_from_peer(key, (whole, seen), now);
-                        }
+                        covered.track_writes_in_changed_record(partition, key, now);
                     }
                     Ok(MergeOutcome::Unchanged) if session.complete => {
                         partition.mark_record_as_needing_no_repair(&key)

@@ -47,6 +47,31 @@ async fn token_covers_writes_merged_ahead_of_log() {
 }
 
 #[tokio::test]
+async fn repair_adds_lost_writes_only_to_the_tokens_of_changed_records() {
+    for (changed_count, is_tracked_as_a_whole) in [(1, false), (64, false), (65, true)] {
+        let (one, two) = (TestNode::new(1), TestNode::new(2));
+        let (from, to) = (one.open(), two.open());
+        let mut states = Vec::new();
+        for number in 0..changed_count {
+            run_command(&from, number, create_command()).await.unwrap();
+            states.push((key(number), from.read(key(number)).await.unwrap().unwrap().state));
+        }
+        // The log entries never arrive.
+        let seen = from.version_vector_for_peers(Partition(0));
+        let covered = WritesInPeerRecords::Partition { whole: VersionVector::new(), seen: seen.clone() };
+        to.merge_peer_records(Partition(0), states, covered).await.unwrap();
+        for number in 0..changed_count {
+            assert_eq!(to.read(key(number)).await.unwrap().unwrap().vector, seen);
+        }
+        let token = run_command(&to, 100, create_command()).await.unwrap().vector;
+        assert_eq!(
+            to.wait_for_writes(&key(100), &token, Duration::ZERO).await.is_err(),
+            is_tracked_as_a_whole
+        );
+    }
+}
+
+#[tokio::test]
 async fn token_covers_writes_ahead_of_log_after_restart() {
     let one = TestNode::new(1);
     let two = TestNode::new(2);

@@ -25,6 +25,10 @@ use awaited::{AwaitedLogEntries, OverdueLogEntries};
 /// out first is abandoned.
 const TRACKED_RECORDS_AHEAD_OF_LOG_MAX: usize = 1_024;
 
+/// While a partition tracks fewer records than this, a transfer tracks each record that it changes. A larger transfer
+/// is tracked as a whole.
+const TRANSFERRED_RECORDS_TRACKED_MAX: usize = 64;
+
 /// How long a node waits for the log entry of a write that it has received only as part of a copied record. A
 /// restart resets the timer.
 ///
@@ -80,13 +84,25 @@ impl WritesReceivedAheadOfLog {
         );
     }
 
-    /// Starts tracking the writes that a batch of records from a peer may contain. Call this before merging
-    /// the batch. Clients can read those writes before their log entries arrive, so causal (read-your-writes)
-    /// tokens must include them.
+    /// Tracks the writes that a transfer may have merged into the record at `key`.
     ///
-    /// `possible_writes` covers every write that the batch may contain. `received` is the partition's version
-    /// vector.
-    pub(super) fn track_writes_in_peer_record_batch(
+    /// A repair changes few records. Tracking them separately keeps an entry that was lost with its writer out of the
+    /// tokens of all other sessions, which no replica could satisfy.
+    pub(super) fn track_writes_in_transferred_record(
+        &mut self,
+        key: Key,
+        possible_writes: &VersionVector,
+        received: &VersionVector,
+        now: Duration,
+    ) {
+        if self.awaited_entries_by_record_key.len() < TRANSFERRED_RECORDS_TRACKED_MAX {
+            self.track_writes_copied_from_peer(key, (&VersionVector::new(), possible_writes), received, now);
+        } else {
+            self.track_writes_in_any_record(possible_writes, received, now);
+        }
+    }
+
+    fn track_writes_in_any_record(
         &mut self,
         possible_writes: &VersionVector,
         received: &VersionVector,
@@ -121,7 +137,7 @@ impl WritesReceivedAheadOfLog {
 
     /// Updates the list of log entries that this node is waiting for. Removes those that have arrived,
     /// according to `received`, and those whose wait has timed out.
-    fn prune_arrived_and_timed_out_entries(&mut self, received: &VersionVector, now: Duration) {
+    pub(super) fn prune_arrived_and_timed_out_entries(&mut self, received: &VersionVector, now: Duration) {
         self.prune_transfer_writes_ahead_of_log(received, now);
         self.awaited_entries_by_record_key.retain(|_, ahead| {
             ahead.retain_entries_still_awaited(received, now, &mut self.entries_no_longer_awaited)

@@ -98,7 +98,7 @@ fn encoding_keeps_only_awaited_writes() {
     let late = vector(&[(1, 2), (2, 9)]);
     ahead.track_writes_copied_from_peer(key(1), (&early, &late), &received, Duration::ZERO);
     ahead.track_writes_copied_from_peer(key(2), (&early, &early), &received, Duration::ZERO);
-    ahead.track_writes_in_peer_record_batch(&vector(&[(3, 1)]), &received, Duration::ZERO);
+    ahead.track_writes_in_any_record(&vector(&[(3, 1)]), &received, Duration::ZERO);
     let restored = |received: &VersionVector, now: Duration| {
         let mut bytes = Vec::new();
         ahead.encode(received, now, &mut bytes);
@@ -136,8 +136,8 @@ fn encoding_keeps_only_awaited_writes() {
 fn transfer_writes_apply_to_every_record() {
     let mut ahead = WritesReceivedAheadOfLog::default();
     let received = vector(&[(1, 2)]);
-    ahead.track_writes_in_peer_record_batch(&vector(&[(1, 4)]), &received, Duration::ZERO);
-    ahead.track_writes_in_peer_record_batch(&vector(&[(1, 3), (2, 1)]), &received, Duration::ZERO);
+    ahead.track_writes_in_any_record(&vector(&[(1, 4)]), &received, Duration::ZERO);
+    ahead.track_writes_in_any_record(&vector(&[(1, 3), (2, 1)]), &received, Duration::ZERO);
     let all = vector(&[(1, 4), (2, 1)]);
     assert_eq!(visible_writes(&mut ahead, &received, LOG_ENTRY_WAIT_TIMEOUT / 2), all);
     assert_eq!(
@@ -167,7 +167,7 @@ fn repeated_merges_do_not_extend_the_timeout() {
         let merge_and_read = |ahead: &mut WritesReceivedAheadOfLog, second_origin_seq: u64, now: Duration| {
             let all = vector(&[(1, 4), (2, second_origin_seq)]);
             match is_transfer {
-                true => ahead.track_writes_in_peer_record_batch(&all, &received, now),
+                true => ahead.track_writes_in_any_record(&all, &received, now),
                 false => ahead.track_writes_copied_from_peer(key(1), (&all, &all), &received, now),
             }
             visible_writes(ahead, &received, now)
