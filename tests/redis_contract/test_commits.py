@@ -116,3 +116,16 @@ def test_transaction_may_reuse_the_place_of_a_session_that_it_overwrites(limited
         assert client(*mset([first, second], value)) == "OK"
         assert client("MSET", first, new_logins(0)[1], third, value) == "OK"
         assert client("MGET", second, third) == [value.encode()] * 2
+
+
+@pytest.mark.parametrize("cluster", ["one_node"], indirect=True)
+def test_script_that_continues_as_a_transaction_is_one_request(cluster):
+    (node,) = cluster.nodes
+    # Only a transaction can delete, and the node learns that this TTL deletes by running the script.
+    script = "return redis.call('PEXPIRE', KEYS[1], ARGV[1])"
+    with node.connect() as client:
+        assert client("SET", "counted", "value") == "OK"
+        before = node.metric("sojourn_call_duration_seconds_count")
+        assert client("EVAL", script, 1, "counted", 0) == 1
+        assert client("PING") == "PONG"
+    assert node.metric("sojourn_call_duration_seconds_count") == before + 1

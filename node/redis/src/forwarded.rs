@@ -147,17 +147,13 @@ impl SharedServerState {
         let mut output = Vec::new();
         let mut counts = BlockCounts::default();
         let key = batch.derive_key_and_prefetch(name);
-        let is_discarded = |planner: &WritePlanner<'_>| {
-            let effects = &planner.commit_effects;
-            !effects.rules_that_discarded_writes.is_empty() || effects.abandoned_expirations > 0
-        };
         let method = batch.attempt_forwarded_command(
             key,
             access,
             forwarded.may_only_update,
             unacknowledged,
             |key_view, context| {
-                let state = (key_view, context);
+                let state = (&mut *key_view, context);
                 let write = match &request {
                     Request::Command(_, key_command) => {
                         key_command.run_on_key(&args, state, &mut planner, version, &mut output)
@@ -170,11 +166,15 @@ impl SharedServerState {
                         &mut output,
                     ),
                 };
-                write.filter(|_| !is_discarded(&planner))
+                // The client's node counts and logs whatever a rule discards.
+                let effects = &planner.commit_effects;
+                key_view.needs_transaction = planner.needs_transaction
+                    || !effects.rules_that_discarded_writes.is_empty()
+                    || effects.abandoned_expirations > 0;
+                write
             },
         )?;
-        // The client's node counts and logs whatever a rule discards.
-        (!is_discarded(&planner) && !planner.needs_transaction).then(|| ForwardedReply {
+        Some(ForwardedReply {
             method,
             output: (access.may_write || output.len() <= FORWARDED_COMMAND_BYTES_MAX).then(|| output.into()),
             read_generation: read_history.lock().key_generation_at_last_read(database, name),

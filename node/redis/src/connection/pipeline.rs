@@ -194,6 +194,8 @@ impl ReplyPipeline {
     /// Like [`Self::queue_latest_replies_for_sending`], if the latest writes are of this kind.
     pub(super) fn queue_latest_replies_of(&mut self, access: Access, service: &Arc<RedisKeyService>) {
         if self.staged_replies.is_empty() {
+            // They would delay the next reply, and fail it if this node has been evicted since.
+            debug_assert!(self.unacknowledged_writes.is_empty(), "writes were left without a reply");
             return;
         }
         let replies = EncodedReplies { bytes: std::mem::take(&mut self.staged_replies), charge: None };

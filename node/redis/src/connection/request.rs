@@ -62,17 +62,18 @@ pub(super) fn attempt_on_key(
     let reply_start = output.len();
     let mut planner = client.new_write_planner();
     let attempted = batch.attempt_request(permit, key, access, unacknowledged, |key_view, context| {
-        run((key_view, context), &mut planner, output)
+        let write = run((key_view, context), &mut planner, output);
+        key_view.needs_transaction = planner.needs_transaction;
+        write
     });
-    if attempted.is_err() || planner.needs_transaction {
+    if attempted.is_err() {
         output.truncate(reply_start);
     }
     match attempted {
-        Ok(()) if planner.needs_transaction => return Err(None),
         Ok(()) if planner.commit_effects.is_empty() => {}
         Ok(()) => client.apply_commit_effects(planner.commit_effects),
         Err(AttemptError::Failed(failure)) => Reply::from(failure).encode(version, output),
-        Err(AttemptError::MustWait(wait)) => return Err(Some(wait)),
+        Err(AttemptError::MustWait(wait)) => return Err((!planner.needs_transaction).then_some(wait)),
     }
     Ok(())
 }

@@ -350,7 +350,13 @@ impl RedisFastPathContext<'_> {
                 _ if key_view.may_be_recreated_in_newer_record() => {
                     Err(AttemptError::MustWait(RedisSlowPathReason::OldDataFormatOrHashSecret))
                 }
-                _ => Ok(handler(&mut key_view)),
+                _ => {
+                    let output = handler(&mut key_view);
+                    match key_view.needs_transaction {
+                        true => Err(AttemptError::MustWait(RedisSlowPathReason::NeedsReplicaQuery)),
+                        false => Ok(output),
+                    }
+                }
             }
         };
         coordinator

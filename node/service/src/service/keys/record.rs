@@ -55,6 +55,10 @@ pub struct RedisKeyView<'r> {
     /// Unstable. Where the key is stored.
     #[doc(hidden)]
     pub record_key: Key,
+    /// Unstable. An attempt's handler sets this if only a transaction can run its request. The attempt then fails, so
+    /// that it is not counted and leaves nothing to acknowledge.
+    #[doc(hidden)]
+    pub needs_transaction: bool,
     /// The encoded record. Empty if the key has no record.
     pub(crate) encoded_record: &'r Bytes,
     /// The key's content and principal. Set only if `status` is `Live`.
@@ -77,6 +81,7 @@ impl<'r> RedisKeyView<'r> {
             can_recreate_key_in_same_record: true,
             expiry_limit_if_recreated_ms: None,
             record_key: Key([0; 16]),
+            needs_transaction: false,
             encoded_record: &NO_RECORD,
             live_key: None,
         }
@@ -98,6 +103,7 @@ impl<'r> RedisKeyView<'r> {
             can_recreate_key_in_same_record: true,
             expiry_limit_if_recreated_ms: None,
             record_key: Key([0; 16]),
+            needs_transaction: false,
             encoded_record,
             live_key,
         }
