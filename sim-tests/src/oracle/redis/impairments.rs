@@ -111,7 +111,12 @@ impl RegionHistoryBuilder<'_> {
         let span = injected.span;
         match injected.fault {
             Fault::Reset { a, b } if self.has_member(a) && self.has_member(b) => {
-                self.add(Impairment::ResetLink(a, b), span, RECOVERY_US)
+                // A reset happens once, whatever its planned duration.
+                self.add(
+                    Impairment::ResetLink(a, b),
+                    TimeSpan { until_us: span.from_us, ..span },
+                    RECOVERY_US,
+                )
             }
             Fault::Loss { .. } => self.add(Impairment::RegionWide, span, RECOVERY_US),
             Fault::Overload { region } if usize::from(region) == self.index => {
