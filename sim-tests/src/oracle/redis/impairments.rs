@@ -160,11 +160,12 @@ impl RegionHistoryBuilder<'_> {
             RunEvent::NodeStateChanged { node, state: NodeState::Down | NodeState::Exited } => {
                 self.add(Impairment::Stopped(node), until_ready(node), 0);
             }
-            RunEvent::ShutdownRequested { node } => self.add(
-                Impairment::Stopped(node),
-                self.timeline.span_until_state(node, at_us + 1, NodeState::Up),
-                0,
-            ),
+            // Readiness is polled, so the process may still be recorded as ready after the request.
+            RunEvent::ShutdownRequested { node } => {
+                let end_us = |state| self.timeline.span_until_state(node, at_us, state).until_us;
+                let until_us = end_us(NodeState::Down).min(end_us(NodeState::Exited));
+                self.add(Impairment::Stopped(node), TimeSpan { from_us: at_us, until_us }, 0);
+            }
             // A corrupt record is repaired only once something reads it.
             RunEvent::DiskDataLost { node, loss: DiskLoss::OneRecord } => {
                 let span = TimeSpan { from_us: at_us, until_us: END_OF_TIME.at_us };
