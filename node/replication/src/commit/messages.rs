@@ -62,6 +62,8 @@ pub(crate) enum Body {
 pub(crate) struct Holdings {
     /// The last majority that the sender has settled.
     pub(crate) settled: InSyncSet,
+    /// Whether the sender went from that majority into a minority without a restart.
+    pub(crate) was_minority: bool,
     /// Whether the new set is a majority, according to the sender's roster.
     pub(crate) is_majority: bool,
     pub(crate) intents: BTreeMap<u64, Decision>,
@@ -71,7 +73,7 @@ pub(crate) struct Holdings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Decision {
     Unknown,
-    /// This process coordinates the commit, and has not decided it.
+    /// This process coordinates the commit and has not decided it, and none of its later sets has kept the intent.
     Pending,
     /// Every member of a set has stored the intent, so it may be applied somewhere.
     Committed,

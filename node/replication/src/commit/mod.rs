@@ -103,12 +103,22 @@ pub(crate) struct CommitMachine {
     me: ReplicaId,
     /// The last majority whose kept intents this node has stored.
     settled: InSyncSet,
+    since_settled: SinceSettled,
     intents: BTreeMap<u64, HeldIntent>,
     /// These nodes take no part. While one is in the cluster, the upgrade is not finalized and nothing is staged.
     previous_release: Nodes,
     /// The highest set under which a message has arrived before this node knew that set.
     missed_set: InSyncSet,
     round: Round,
+}
+
+/// Where this process has been since the last majority that its node has settled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum SinceSettled {
+    /// It has restarted, or was no member, so it may lack an intent that the majority has applied.
+    Unknown,
+    InMajority,
+    InMinority,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -161,6 +171,7 @@ impl CommitMachine {
         Self {
             me,
             settled: saved.settled,
+            since_settled: SinceSettled::Unknown,
             intents: saved.intents.into_iter().map(restore).collect(),
             previous_release: Nodes::new(),
             missed_set: InSyncSet::default(),

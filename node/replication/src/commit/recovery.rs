@@ -6,6 +6,9 @@
 //!
 //! An intent that was applied anywhere was stored by a majority, and every later majority keeps it until it retires. An
 //! intent that one majority lacks was therefore applied nowhere, and the node that returns with it drops it.
+//!
+//! A node that went from the last majority into a minority has every unfinished intent that this majority may have
+//! applied. It may have served the keys of any other intent, so the next set drops those too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +16,8 @@ use sojourn_model::session::ReplicaId;
 
 use super::steps::Progress;
 use super::{
-    Body, CommitMachine, Decision, Effect, Holdings, JournalEntry, Outbox, Phase, Publisher, Round, SyncPoint,
+    Body, CommitMachine, Decision, Effect, Holdings, JournalEntry, Outbox, Phase, Publisher, Round,
+    SinceSettled, SyncPoint,
 };
 use crate::in_sync::{InSyncSet, Standing};
 
@@ -34,8 +38,12 @@ impl CommitMachine {
             return self.break_round(out);
         }
         let intents = self.intents.iter().map(|(id, held)| (*id, held.decision)).collect();
-        let holdings =
-            Holdings { settled: self.settled.clone(), is_majority: standing == Standing::Majority, intents };
+        let holdings = Holdings {
+            settled: self.settled.clone(),
+            was_minority: self.since_settled == SinceSettled::InMinority,
+            is_majority: standing == Standing::Majority,
+            intents,
+        };
         self.broadcast(&Body::Holdings(holdings), out);
     }
 
@@ -88,6 +96,10 @@ impl CommitMachine {
         let dropped: Vec<u64> =
             self.intents.keys().copied().filter(|id| !self.round.kept.contains(id)).collect();
         dropped.into_iter().for_each(|id| self.remove(id, false, out));
+        // Another member may now apply a kept intent before its coordinator does.
+        for held in self.intents.values_mut().filter(|held| held.decision == Decision::Pending) {
+            held.decision = Decision::Unknown;
+        }
         let held = self.intents.values().map(|held| held.intent.clone());
         let kept: Vec<_> = held.chain(std::mem::take(&mut self.round.received).into_values()).collect();
         let needs_sync = kept.iter().any(|intent| intent.needs_sync);
@@ -106,8 +118,14 @@ impl CommitMachine {
         }
         // A minority knows nothing about the commits of the others, so its set must not outrank theirs.
         let holdings = std::mem::take(&mut self.round.holdings);
-        self.settled =
-            if is_majority(&holdings) { self.round.set.clone() } else { highest_settled(&holdings) };
+        let highest = highest_settled(&holdings);
+        (self.settled, self.since_settled) = if is_majority(&holdings) {
+            (self.round.set.clone(), SinceSettled::InMajority)
+        } else if highest == self.settled && self.since_settled != SinceSettled::Unknown {
+            (highest, SinceSettled::InMinority)
+        } else {
+            (highest, SinceSettled::Unknown)
+        };
         out.effects.push(Effect::Journal(JournalEntry::Settle(self.settled.clone())));
         self.respond_after_sync(SyncPoint::Settlement, needs_sync, out);
     }
@@ -122,17 +140,18 @@ fn highest_settled(holdings: &BTreeMap<ReplicaId, Holdings>) -> InSyncSet {
 }
 
 fn choose_kept_intents(holdings: &BTreeMap<ReplicaId, Holdings>) -> BTreeSet<u64> {
-    let highest = highest_settled(holdings);
+    let highest = holdings.values().map(|member| (&member.settled, member.was_minority)).max();
     let mut kept = BTreeSet::new();
     let mut committed = BTreeSet::new();
     let mut pending = BTreeSet::new();
     for member in holdings.values() {
-        if member.settled == highest || sojourn_model::injected_bug!(StaleIntentIsKept) {
+        let is_current = highest == Some((&member.settled, member.was_minority));
+        if is_current || sojourn_model::injected_bug!(StaleIntentIsKept) {
             kept.extend(member.intents.keys());
         }
         for (id, decision) in &member.intents {
             committed.extend((*decision == Decision::Committed).then_some(*id));
-            pending.extend((*decision == Decision::Pending).then_some(*id));
+            pending.extend((is_current && *decision == Decision::Pending).then_some(*id));
         }
     }
     // The majority may have continued without a pending intent. If it has the intent, it finishes that itself.

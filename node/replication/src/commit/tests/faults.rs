@@ -63,6 +63,35 @@ fn a_serving_minority_finishes_an_intent_that_the_majority_may_have_applied() {
 }
 
 #[test]
+fn returning_nodes_drop_an_intent_without_which_a_minority_has_served() {
+    for (coordinator, holder) in [(3, 1), (1, 2)] {
+        let mut region = Region::new(false);
+        region.submit(coordinator);
+        region.deliver(coordinator, holder);
+        // Nodes 1 and 2 are paused, so they form no set.
+        IDS.into_iter().for_each(|id| region.isolate(id));
+        region.propose(3, &[3]);
+        IDS.into_iter().for_each(|id| region.connect(id));
+        region.run();
+        assert_eq!(written(&region), [0; 3], "coordinator {coordinator}");
+    }
+}
+
+#[test]
+fn a_coordinator_in_a_minority_finishes_an_intent_that_its_last_majority_has_kept() {
+    let mut region = staged_everywhere(false);
+    region.is_minority_allowed = true;
+    region.isolate(2);
+    region.propose(1, &[1, 3]);
+    // The response to the intent, and then the holdings.
+    (0..2).for_each(|_| region.deliver(1, 3));
+    region.isolate(3);
+    region.run();
+    assert!(region.is_serving(3));
+    assert_eq!(region.node(3).log.written, BOTH_KEYS);
+}
+
+#[test]
 fn a_synced_commit_that_one_owner_has_published_survives_a_power_loss_of_the_region() {
     let mut region = staged_everywhere(true);
     IDS.into_iter().for_each(|id| region.finish_task(id));

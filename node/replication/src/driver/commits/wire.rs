@@ -26,10 +26,11 @@ pub(in crate::driver) fn encode(Message { set, body }: &Message) -> pb::CommitMe
             Kind::Applied(pb::AppliedIntent { id: *id, partitions })
         }
         Body::Retire(id) => Kind::Retire(*id),
-        Body::Holdings(Holdings { settled, is_majority, intents }) => {
+        Body::Holdings(Holdings { settled, was_minority, is_majority, intents }) => {
             let ids = |wanted| intents.iter().filter(|(_, it)| **it == wanted).map(|(id, _)| *id).collect();
             Kind::Holdings(pb::Holdings {
                 settled: Some(encode_set(settled)),
+                was_minority: *was_minority,
                 is_majority: *is_majority,
                 staged: ids(Decision::Unknown),
                 pending: ids(Decision::Pending),
@@ -52,13 +53,13 @@ pub(in crate::driver) fn decode(message: pb::CommitMessage) -> Result<Message, F
             partitions.into_iter().map(|it| decode_partition(it.into())).collect::<Result<_, _>>()?,
         ),
         Kind::Retire(id) => Body::Retire(id),
-        Kind::Holdings(pb::Holdings { settled, is_majority, staged, pending, committed }) => {
+        Kind::Holdings(pb::Holdings { settled, was_minority, is_majority, staged, pending, committed }) => {
             let groups =
                 [(staged, Decision::Unknown), (pending, Decision::Pending), (committed, Decision::Committed)];
             let intents =
                 groups.into_iter().flat_map(|(ids, decision)| ids.into_iter().map(move |id| (id, decision)));
             let settled = decode_set(settled.ok_or(FrameError)?)?;
-            Body::Holdings(Holdings { settled, is_majority, intents: intents.collect() })
+            Body::Holdings(Holdings { settled, was_minority, is_majority, intents: intents.collect() })
         }
         Kind::Kept(intent) => Body::Kept(decode_intent(intent)?),
         Kind::Settled(_) => Body::Settled,
@@ -160,7 +161,12 @@ mod tests {
             Body::Apply(2),
             Body::Applied(3, [Partition(9)].into()),
             Body::Retire(4),
-            Body::Holdings(Holdings { settled: InSyncSet::default(), is_majority: true, intents }),
+            Body::Holdings(Holdings {
+                settled: InSyncSet::default(),
+                was_minority: true,
+                is_majority: true,
+                intents,
+            }),
             Body::Kept(intent),
             Body::Settled,
         ];
