@@ -10,12 +10,14 @@ use super::{ReplicationContext, ReplicationDriverState};
 use crate::core::{CoreInput, Effect, Event, LocalLinkCloseReason, PeerControlMessage};
 use crate::replica::Replica;
 
-/// An action that the replication core has requested and that needs I/O, so it runs in its own task.
+/// An action that the replication core has requested and that cannot run under the state lock. Those that need I/O
+/// run in their own tasks.
 enum AsyncEffect {
     ReadLog { peer: ReplicaId, link_id: u64, ranges: Vec<LogRange>, bytes_max: usize },
     ReceivePartition { from: ReplicaId, partition: Partition },
     ReportPartitionsSynced { layout_version: u64, partitions: Vec<Partition> },
     CompareRecords { partitions: Vec<Partition> },
+    ForgetConnection { peer: ReplicaId },
 }
 
 impl ReplicationContext {
@@ -112,6 +114,11 @@ impl ReplicationContext {
             AsyncEffect::CompareRecords { partitions } => {
                 self.spawn("replication.compare_records", shared.compare_records_before_deletion(partitions));
             }
+            AsyncEffect::ForgetConnection { peer } => {
+                if let Some(node) = self.find_member(peer) {
+                    self.forget_connection(&node);
+                }
+            }
             AsyncEffect::ReceivePartition { from, partition } => {
                 self.spawn("replication.transfer", async move {
                     let outcome = shared.receive_partition(from, partition).await;
@@ -131,7 +138,7 @@ impl ReplicationContext {
 }
 
 impl ReplicationDriverState {
-    /// Executes `effect` immediately, or returns it if it must run in its own task.
+    /// Executes `effect` immediately, or returns the part that cannot run under the state lock.
     fn execute_effect(
         &mut self,
         effect: Effect,
@@ -166,7 +173,13 @@ impl ReplicationDriverState {
             Effect::PassOver(gap) => replica.pass_over(gap),
             Effect::Release(partitions) => replica.release(partitions),
             Effect::CompareRecords(partitions) => return Some(AsyncEffect::CompareRecords { partitions }),
-            Effect::Close { peer, reason } => self.close_link(peer, reason),
+            Effect::Close { peer, reason } => {
+                self.close_link(peer, reason);
+                // The cached connection is probably dead too. If the peer dials the next link, nothing else would
+                // replace it before a transfer stalls on it.
+                return (reason == LocalLinkCloseReason::Silent)
+                    .then_some(AsyncEffect::ForgetConnection { peer });
+            }
             Effect::ReadLog { peer, link: link_id, missing_ranges, bytes_max } => {
                 return Some(AsyncEffect::ReadLog { peer, link_id, ranges: missing_ranges, bytes_max });
             }

@@ -137,10 +137,15 @@ impl ReplicationContext {
             .is_some_and(|link| link.active_probe.as_ref().is_none_or(|probe| !probe.has_failed_attempt))
     }
 
+    /// Makes later requests to `node` use a new connection. Those in flight continue.
+    pub(super) fn forget_connection(&self, node: &Node) {
+        self.peer_channels.forget(&node.address, &expected_certificate_identity(node));
+    }
+
     /// Drops the cached connection to `node` and closes the request streams to it. A connection from before a
     /// network partition, and its streams, can appear open long after the partition heals.
     pub(super) fn reset_connection(&self, node: &Node) {
-        self.peer_channels.forget(&node.address, &expected_certificate_identity(node));
+        self.forget_connection(node);
         self.forwarded_request_streams.close_stream(node.replica);
         self.write_claim_streams.close_stream(node.replica);
         self.redis_key_request_streams.close_stream(node.replica);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -44,6 +45,9 @@ pub(super) async fn eventually(what: &str, condition: impl Fn() -> bool) {
 pub(super) struct TestNode<R = InMemoryReplica> {
     pub(super) replica: Arc<R>,
     pub(super) replication: Arc<Replication>,
+    pub(super) has_forgotten_a_connection: Arc<AtomicBool>,
+    /// Whether the node's server drops everything that it would send.
+    pub(super) is_muted: Arc<AtomicBool>,
     server_shutdown: CancellationToken,
     _membership_sender: watch::Sender<Arc<Membership>>,
 }
@@ -142,9 +146,16 @@ fn start_node<R: Replica>(
         gossip_interval_ms: 50,
         gossip_stall_ms: 100,
         reconnect_ms_max: 100,
+        // Longer than `eventually` waits, so that no test passes because a dial or a probe has timed out.
+        connect_timeout_ms: 60_000,
+        fetch_timeout_ms: 60_000,
         ..ReplicationConfig::default()
     };
-    let channels = Arc::new(PlaintextChannels(format!("n{id}")));
+    let has_forgotten_a_connection = Arc::<AtomicBool>::default();
+    let channels = Arc::new(PlaintextChannels {
+        name: format!("n{id}"),
+        has_forgotten: has_forgotten_a_connection.clone(),
+    });
     let replication = Replication::start_with_replica(
         replica.clone(),
         watch,
@@ -163,12 +174,16 @@ fn start_node<R: Replica>(
         Ok(request)
     };
     let service = InterceptedService::new(replication.grpc_service(Arc::new(IdLengthHandler)), identify);
-    let incoming = futures::stream::unfold(listener, |listener| async move {
+    let is_muted = Arc::<AtomicBool>::default();
+    let incoming = futures::stream::unfold((listener, is_muted.clone()), |(listener, is_muted)| async move {
         let (mut stream, _) = listener.accept().await.ok()?;
         let mut name = vec![0; 2];
         let name_read = stream.read_exact(&mut name).await;
         let caller = CallerName(String::from_utf8(name).unwrap());
-        Some((name_read.map(|_| IdentifiedStream { stream, caller }), listener))
+        Some((
+            name_read.map(|_| IdentifiedStream { stream, caller, is_muted: is_muted.clone() }),
+            (listener, is_muted),
+        ))
     });
     let serving = Server::builder()
         .add_service(service)
@@ -184,7 +199,14 @@ fn start_node<R: Replica>(
             }
         }),
     );
-    TestNode { replica, replication, server_shutdown, _membership_sender: sender }
+    TestNode {
+        replica,
+        replication,
+        has_forgotten_a_connection,
+        is_muted,
+        server_shutdown,
+        _membership_sender: sender,
+    }
 }
 
 /// A `SyncReports` stub that fails every report, because these tests never change the layout.
@@ -198,14 +220,19 @@ impl MembershipReporter for FailingSyncReports {
 }
 
 /// Opens plain TCP channels that first send this node's name, in place of a certificate.
-struct PlaintextChannels(String);
+struct PlaintextChannels {
+    name: String,
+    has_forgotten: Arc<AtomicBool>,
+}
 
 impl PeerChannels for PlaintextChannels {
-    fn forget(&self, _: &str, _: &ExpectedPeerIdentity) {}
+    fn forget(&self, _: &str, _: &ExpectedPeerIdentity) {
+        self.has_forgotten.store(true, Ordering::Relaxed);
+    }
 
     fn channel(&self, address: &str, _: ExpectedPeerIdentity) -> Channel {
         let address = address.to_owned();
-        let name = self.0.clone();
+        let name = self.name.clone();
         let endpoint = Endpoint::from_static("http://peer.test");
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
             let address = address.clone();
@@ -226,6 +253,7 @@ struct CallerName(String);
 struct IdentifiedStream {
     stream: TcpStream,
     caller: CallerName,
+    is_muted: Arc<AtomicBool>,
 }
 
 impl Connected for IdentifiedStream {
@@ -252,6 +280,9 @@ impl AsyncWrite for IdentifiedStream {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<std::io::Result<usize>> {
+        if self.is_muted.load(Ordering::Relaxed) {
+            return Poll::Ready(Ok(buf.len()));
+        }
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }
 

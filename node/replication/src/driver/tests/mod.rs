@@ -8,6 +8,7 @@ mod memory;
 mod old_releases;
 mod overload;
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use sojourn_proto::session::v1::TouchRequest;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 
-use self::cluster::{Cluster, eventually};
+use self::cluster::{Cluster, TestNode, eventually};
 use self::memory::key_in_partition;
 use crate::{Consistency, ForwardError};
 
@@ -75,6 +76,15 @@ async fn flush_waits_for_delayed_push() {
     leaving.replication.flush_to_peers().await;
     leaving.replication.shutdown().await;
     assert_eq!(cluster.nodes[1].replica.entry_count(), 1);
+}
+
+#[tokio::test]
+async fn silent_link_discards_the_cached_connection() {
+    let cluster = Cluster::start(&["eu", "us"]).await;
+    cluster.wait_until_linked().await;
+    cluster.nodes.iter().for_each(|node| node.is_muted.store(true, Ordering::Relaxed));
+    let has_forgotten = |node: &TestNode| node.has_forgotten_a_connection.load(Ordering::Relaxed);
+    eventually("a connection is discarded", || cluster.nodes.iter().any(has_forgotten)).await;
 }
 
 #[tokio::test]
