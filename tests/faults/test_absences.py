@@ -74,6 +74,9 @@ def test_global_logout_reaches_a_node_after_250_days(binaries: Path, tmp_path: P
         *others, absent = cluster.nodes
         write_all(absent, "deleted later")
         switch(cluster, off=others, on=[])
+        # A node that has just joined remembers for two seconds that a majority has served without it.
+        wait_until("the node serves alone", lambda: "ServingAsMinority" in absent.log.read_text())
+        absent.wait_until_ready()
         with absent.connect() as client:
             for user, key in sessions.items():
                 assert client.text("SET", key, json.dumps({"passport": {"user": user}})) == "OK"
