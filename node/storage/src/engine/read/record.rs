@@ -85,6 +85,15 @@ impl EngineShared {
         self: &Arc<Self>,
         key: Key,
     ) -> Result<Option<Record>, EngineError> {
+        self.read_into_cache(key, true).await
+    }
+
+    /// Without `may_evict`, the cache may exceed its limit until the caller evicts records.
+    pub(in crate::engine) async fn read_into_cache(
+        self: &Arc<Self>,
+        key: Key,
+        may_evict: bool,
+    ) -> Result<Option<Record>, EngineError> {
         let (_, cell) = self.partition_cell_for_key(&key)?;
         let mut loaded: Option<LoadedRecord> = None;
         // The lock is not held during a store read, so look the record up again afterward. If it was evicted
@@ -98,7 +107,7 @@ impl EngineShared {
             });
             match lookup {
                 CacheLookup::Found(state) => {
-                    if loaded.is_some() {
+                    if may_evict && loaded.is_some() {
                         self.evict_a_few_records(cell);
                     }
                     return Ok(Some(Record { state, vector }));

@@ -149,7 +149,9 @@ impl EngineShared {
                 self.try_merge_remote_entry(state, &entry, loaded.as_ref(), may_postpone)
             })? {
                 ApplyEntryOutcome::CacheMiss { evictions_before_disk_read } => {
-                    let upcoming = upcoming.iter().take(READ_AHEAD_ENTRIES_MAX);
+                    // In a full cache, reading ahead evicts records, which could invalidate this load every time.
+                    let count = if loaded.is_none() { READ_AHEAD_ENTRIES_MAX } else { 0 };
+                    let upcoming = upcoming.iter().take(count);
                     let read_ahead = join_all(upcoming.map(|entry| self.read_record(entry.key)));
                     let load = self.load_record(entry.key, evictions_before_disk_read);
                     tokio::select! {

@@ -69,7 +69,8 @@ impl Engine {
     /// far behind, and then loads the record into the cache.
     pub async fn prepare_redis_write(&self, key: Key, command: &Command) -> Result<(), EngineError> {
         self.shared.wait_until_may_write(self.partition_for_key(&key), command).await?;
-        self.read(key).await.map(drop)
+        // If all other records are dirty, an eviction would take this one before every attempt. The write evicts instead.
+        self.shared.read_into_cache(key, false).await.map(drop)
     }
 
     /// Waits until a log block has been written to the operating system, so that it survives a process crash.
