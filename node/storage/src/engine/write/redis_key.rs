@@ -69,7 +69,7 @@ impl Engine {
     /// far behind, and then loads the record into the cache.
     pub async fn prepare_redis_write(&self, key: Key, command: &Command) -> Result<(), EngineError> {
         self.shared.wait_until_may_write(self.partition_for_key(&key), command).await?;
-        // If all other records are dirty, an eviction would take this one before every attempt. The write evicts instead.
+        // In a full cache, evicting now could remove this record before every attempt, so leave that to the write.
         self.shared.read_into_cache(key, false).await.map(drop)
     }
 
