@@ -104,6 +104,52 @@ async fn eviction_stops_visiting_partitions_that_have_nothing_to_evict() {
     assert!(engine.cache_bytes() == 0 && (200..1_000).contains(&attempt_count), "{attempt_count}");
 }
 
+/// Returns an engine whose records 1 to 4 are on disk, and whose cache is over its limit with any of them.
+async fn open_with_full_cache() -> Arc<Engine> {
+    let mut node = TestNode::new(1);
+    node.config.partition_count = 1;
+    let engine = node.open();
+    for number in 1..=4 {
+        run_command(&engine, number, create_command()).await.unwrap();
+    }
+    engine.persist().await.unwrap();
+    engine.set_cache_limit_bytes(0);
+    engine
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_cache_keeps_the_record_that_a_redis_write_waits_for() {
+    let engine = open_with_full_cache().await;
+    engine.prepare_redis_write(key(1), &set_attribute("a", "1")).await.unwrap();
+    // Background tasks can run before the next attempt, and a checkpoint evicts records.
+    for _ in 0..100 {
+        tokio::task::yield_now().await;
+    }
+    assert!(engine.read_if_in_memory(key(1)).is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn reading_ahead_in_a_full_cache_does_not_reload_a_record_endlessly() {
+    let engine = open_with_full_cache().await;
+    let peer = TestNode { config: engine.config().clone(), ..TestNode::new(2) }.open();
+    peer.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
+    // Reading ahead loads the first entry's record too, and the other records then displace it.
+    for (number, value) in [(1, "old"), (1, "new"), (2, "new"), (3, "new"), (4, "new")] {
+        run_command(&peer, number, set_attribute("a", value)).await.unwrap();
+    }
+    let entries = all_log_entries(&peer).await;
+    let keeps_reading = async {
+        while engine.stats().disk_reads < 1_000 {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::select! {
+        applied = engine.apply_remote_entries(entries) => drop(applied.unwrap()),
+        () = keeps_reading => panic!("the record is read endlessly"),
+    }
+    assert_eq!(read_attribute(&engine, 1, "a").await.unwrap(), "new");
+}
+
 #[tokio::test(start_paused = true)]
 async fn sweep_reads_only_the_records_that_are_due() {
     let node = TestNode::new(1);

@@ -69,7 +69,8 @@ impl Engine {
     /// far behind, and then loads the record into the cache.
     pub async fn prepare_redis_write(&self, key: Key, command: &Command) -> Result<(), EngineError> {
         self.shared.wait_until_may_write(self.partition_for_key(&key), command).await?;
-        // In a full cache, evicting now could remove this record before every attempt, so leave that to the write.
+        // In a full cache, evicting now would start a checkpoint, which could remove this record before every
+        // attempt. The write evicts instead.
         self.shared.read_into_cache(key, false).await.map(drop)
     }
 
