@@ -264,6 +264,7 @@ pub(crate) async fn run_with_resources(
     let drain_timeout = Duration::from_millis(config.api.drain_timeout_ms);
     let shutdown = async {
         shutdown.await;
+        node.replication.announce_shutdown();
         // Redis clients cannot retry a rejected command elsewhere, so they leave while the node is still ready.
         let started_at = env.clock.monotonic();
         if let Some(redis) = redis {

@@ -166,6 +166,7 @@ pub const GENERATED_SCENARIOS: &[Scenario] = &[
     regional_stress::ALL_DISKS_FAIL,
     redis_commits::LATE_COMMITS,
     redis_commits::MAJORITY_CRASH,
+    redis_membership::SHUTDOWN_ACROSS_CUT_LINK,
 ];
 
 /// Iterates over all scenarios: first the generated ones, then the regression tests.

@@ -1,4 +1,4 @@
-//! A node joins or drains while its region has another fault.
+//! A node joins, drains or shuts down while its region has another fault.
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
@@ -43,6 +43,26 @@ pub(super) const DRAIN_ACROSS_CUT_LINK: Scenario = Scenario {
     name: "redis-drain-across-cut-link",
     description: "One end of a cut link is evicted, and the other is drained. The evicted node must serve again.",
     plan_source: PlanSource::Generated(drain_across_cut_link),
+};
+
+/// From seed 4009661754.
+pub(super) const SHUTDOWN_ACROSS_CUT_LINK: Scenario = Scenario {
+    name: "redis-shutdown-across-cut-link",
+    description: "A node waits for its clients during a shutdown, and loses a link. The link's other end must serve.",
+    plan_source: PlanSource::Generated(|seed, level| {
+        let mut builder = new_builder(seed, level, [3, 1, 1]);
+        // If the reports blame both ends equally, the region keeps the lower replica ID, which the founder has.
+        let [stopping, healthy] = [0, builder.pick_either_at_random(1, 2)].map(NodeId);
+        builder
+            .begin_step_at_ms(3_000)
+            .ending_at_ms(FAULTS_END_MS)
+            .inject_fault(Fault::NodesMoved { nodes: vec![stopping] });
+        builder
+            .begin_step_at_ms(3_050)
+            .ending_at_ms(FAULTS_END_MS)
+            .inject_fault(Fault::OneWay { from: healthy, to: stopping });
+        builder.build()
+    }),
 };
 
 const FAULTS_END_MS: u64 = 16_000;

@@ -46,6 +46,13 @@ impl Replication {
         is_rebuilding || !self.context.state.lock().core.in_sync().knows_of_majority()
     }
 
+    /// Unstable. Tells the region that this node has begun to shut down. If the region has to choose between this node
+    /// and another one, it then keeps the other.
+    #[doc(hidden)]
+    pub fn announce_shutdown(&self) {
+        self.context.handle_input(CoreInput::InSync(Input::Stopping));
+    }
+
     /// Unstable. Leaves the set permanently, so that the region need not wait for this node's leases to expire.
     /// Call this after the last request has finished, and after [`Self::flush_to_peers`].
     #[doc(hidden)]

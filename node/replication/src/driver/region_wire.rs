@@ -26,6 +26,7 @@ pub(super) fn encode(message: RegionMessage) -> pb::Frame {
                 backlogs: encode_backlogs(&missed),
                 caught_up: caught_up.into_iter().map(|(id, number)| (id.0.into(), number)).collect(),
                 has_deferred_entries: report.has_deferred_entries,
+                is_stopping: report.is_stopping,
             }))
         }
         RegionMessage::DigestSamples(samples) => {
@@ -56,6 +57,7 @@ pub(super) fn decode_report(report: pb::InSyncReport) -> Result<RegionMessage, F
             caught_up: report.caught_up.into_iter().map(decode_catch_up).collect::<Result<_, _>>()?,
         },
         has_deferred_entries: report.has_deferred_entries,
+        is_stopping: report.is_stopping,
     })))
 }
 

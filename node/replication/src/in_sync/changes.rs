@@ -170,8 +170,8 @@ impl InSyncMachine {
         let remaining = &self.set.members & &reachable;
         let healthy = complaints.admit(complaints.evict(remaining.clone()), &reachable);
         if self.roster.is_majority(&healthy) {
-            // A node that serves nothing must not keep out one that does, for example across a cut link.
-            let idle = &self.roster.idle;
+            // A node that takes no new clients must not keep out one that does, for example across a cut link.
+            let idle = &self.idle_or_stopping_nodes();
             let mut candidates = &reachable - idle;
             // The links of a returning node open one by one, so a missing one does not show a fault yet.
             candidates.retain(|id| !self.has_just_returned(*id));
@@ -251,6 +251,11 @@ impl InSyncMachine {
     /// Returns whether another member is linked.
     fn reaches_deciding_member(&self) -> bool {
         self.reports().any(|(id, _)| self.is_member(id))
+    }
+
+    fn idle_or_stopping_nodes(&self) -> Nodes {
+        let stopping = self.reports().filter(|(_, report)| report.is_stopping).map(|(id, _)| id);
+        stopping.chain(self.is_stopping.then_some(self.me)).chain(self.roster.idle.iter().copied()).collect()
     }
 
     fn known_members(&self) -> Nodes {

@@ -27,6 +27,8 @@ pub(crate) struct Report {
     pub(crate) backlogs: Backlogs,
     /// Whether the sender has acknowledged entries of the recipient that it has not applied yet.
     pub(crate) has_deferred_entries: bool,
+    /// Whether the sender has begun to shut down.
+    pub(crate) is_stopping: bool,
 }
 
 /// Asks another node of the region for a lease, which permits the sender to serve Redis reads from its own

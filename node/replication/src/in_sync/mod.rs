@@ -109,6 +109,8 @@ pub(crate) enum Input {
     MajorityElsewhere,
     /// An operator states that the unreachable nodes are down.
     ServeAlone,
+    /// This node has begun to shut down, but still serves its remaining clients.
+    Stopping,
     /// This node has finished its last request before a shutdown.
     Leave,
     /// This node is about to prepare a commit.
@@ -136,6 +138,7 @@ pub(crate) struct InSyncMachine {
     /// The machine is passive until the first [`Input::Serving`] or [`Input::LeasesNeeded`].
     is_started: bool,
     is_serving: bool,
+    is_stopping: bool,
     is_minority_allowed: bool,
     /// The longest time that a running neighbor needs to connect.
     connect_timeout: Duration,
@@ -236,6 +239,7 @@ impl InSyncMachine {
             }
             Input::MajorityElsewhere => self.majority_elsewhere_until = self.now + MAJORITY_NOTICE_TTL,
             Input::ServeAlone => self.serve_alone(),
+            Input::Stopping => self.is_stopping = true,
             Input::Leave => self.leave(),
             Input::PinOwners => self.pin_owners(),
             Input::RenewSet { above } => {
@@ -366,6 +370,7 @@ impl InSyncMachine {
                     && sent.faults == self.faults
                     && sent.backlogs == self.backlogs
                     && sent.has_deferred_entries == has_deferred_entries
+                    && sent.is_stopping == self.is_stopping
             };
             if !neighbor.sent_report.as_ref().is_some_and(is_current) {
                 let report = Report {
@@ -373,6 +378,7 @@ impl InSyncMachine {
                     faults: self.faults.clone(),
                     backlogs: self.backlogs.clone(),
                     has_deferred_entries,
+                    is_stopping: self.is_stopping,
                 };
                 neighbor.sent_report = Some(report.clone());
                 outbox.push((*id, Message::Report(report)));

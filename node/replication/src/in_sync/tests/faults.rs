@@ -176,6 +176,32 @@ fn drained_end_of_a_cut_link_makes_way_for_the_evicted_end() {
 }
 
 #[test]
+fn stopping_end_of_a_cut_link_is_the_one_that_is_evicted() {
+    for is_cut_first in [false, true] {
+        let mut region = Region::new(3, false);
+        region.disconnect(2, 3);
+        run(&mut region, if is_cut_first { 1_400 } else { 0 });
+        region.handle(2, Input::Stopping);
+        for ms in [1_400, 6_000] {
+            run(&mut region, ms);
+            assert_eq!(region.readers(), [1, 3]);
+        }
+        assert!(region.is_safe());
+    }
+}
+
+#[test]
+fn stopping_node_serves_unless_it_keeps_another_one_out() {
+    let mut region = Region::new(3, false);
+    region.handle(2, Input::Stopping);
+    run(&mut region, 2_000);
+    assert_eq!(region.readers(), [1, 2, 3]);
+    isolate(&mut region, 3);
+    run(&mut region, 2_000);
+    assert_eq!(region.readers(), [1, 2]);
+}
+
+#[test]
 fn returning_node_displaces_an_idle_member_only_if_their_link_stays_down() {
     for (does_link_open, readers) in [(true, vec![1, 2, 3]), (false, vec![1, 3])] {
         let mut region = Region::new(3, false);
