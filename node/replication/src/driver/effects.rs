@@ -17,7 +17,7 @@ enum AsyncEffect {
     ReceivePartition { from: ReplicaId, partition: Partition },
     ReportPartitionsSynced { layout_version: u64, partitions: Vec<Partition> },
     CompareRecords { partitions: Vec<Partition> },
-    ForgetConnection { peer: ReplicaId },
+    ResetConnection { peer: ReplicaId },
 }
 
 impl ReplicationContext {
@@ -114,9 +114,9 @@ impl ReplicationContext {
             AsyncEffect::CompareRecords { partitions } => {
                 self.spawn("replication.compare_records", shared.compare_records_before_deletion(partitions));
             }
-            AsyncEffect::ForgetConnection { peer } => {
+            AsyncEffect::ResetConnection { peer } => {
                 if let Some(node) = self.find_member(peer) {
-                    self.forget_connection(&node);
+                    self.reset_connection(&node);
                 }
             }
             AsyncEffect::ReceivePartition { from, partition } => {
@@ -176,9 +176,9 @@ impl ReplicationDriverState {
             Effect::Close { peer, reason } => {
                 self.close_link(peer, reason);
                 // The cached connection is probably dead too. If the peer dials the next link, nothing else would
-                // replace it before a transfer stalls on it.
+                // replace it before a transfer or a forwarded request stalls on it.
                 return (reason == LocalLinkCloseReason::Silent)
-                    .then_some(AsyncEffect::ForgetConnection { peer });
+                    .then_some(AsyncEffect::ResetConnection { peer });
             }
             Effect::ReadLog { peer, link: link_id, missing_ranges, bytes_max } => {
                 return Some(AsyncEffect::ReadLog { peer, link_id, ranges: missing_ranges, bytes_max });

@@ -137,15 +137,11 @@ impl ReplicationContext {
             .is_some_and(|link| link.active_probe.as_ref().is_none_or(|probe| !probe.has_failed_attempt))
     }
 
-    /// Makes later requests to `node` use a new connection. Those in flight continue.
-    pub(super) fn forget_connection(&self, node: &Node) {
-        self.peer_channels.forget(&node.address, &expected_certificate_identity(node));
-    }
-
     /// Drops the cached connection to `node` and closes the request streams to it. A connection from before a
     /// network partition, and its streams, can appear open long after the partition heals.
     pub(super) fn reset_connection(&self, node: &Node) {
-        self.forget_connection(node);
+        self.peer_channels.forget(&node.address, &expected_certificate_identity(node));
+        // Probes check only the cached connection, so nothing would notice that a stream on the old one is dead.
         self.forwarded_request_streams.close_stream(node.replica);
         self.write_claim_streams.close_stream(node.replica);
         self.redis_key_request_streams.close_stream(node.replica);

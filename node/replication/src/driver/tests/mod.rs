@@ -79,12 +79,21 @@ async fn flush_waits_for_delayed_push() {
 }
 
 #[tokio::test]
-async fn silent_link_discards_the_cached_connection() {
+async fn silent_link_discards_the_cached_connection_and_its_streams() {
     let cluster = Cluster::start(&["eu", "us"]).await;
     cluster.wait_until_linked().await;
     cluster.nodes.iter().for_each(|node| node.is_muted.store(true, Ordering::Relaxed));
-    let has_forgotten = |node: &TestNode| node.has_forgotten_a_connection.load(Ordering::Relaxed);
-    eventually("a connection is discarded", || cluster.nodes.iter().any(has_forgotten)).await;
+    let forward = |from: usize, to| {
+        let call = Call::Touch(TouchRequest::default());
+        cluster.nodes[from].replication.forward(ReplicaId(to), call, Duration::from_secs(20))
+    };
+    // Only the node that has dialed the link notices the silence.
+    let (from, result) = tokio::select! {
+        result = forward(0, 2) => (0, result),
+        result = forward(1, 1) => (1, result),
+    };
+    assert!(matches!(result, Err(ForwardError::Broken(_))), "{result:?}");
+    assert!(cluster.nodes[from].has_forgotten_a_connection.load(Ordering::Relaxed));
 }
 
 #[tokio::test]
