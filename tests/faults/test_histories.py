@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from random import Random
+from threading import Semaphore
 
 from tests.faults import network
 from tests.faults.background import repeating
@@ -24,6 +25,8 @@ OPERATIONS = 100_000
 OPERATIONS_PER_GROUP = 150
 # From then on, a group is only read.
 UNKNOWN_OUTCOMES_PER_GROUP = 3
+# Further requests only read, because one fault can leave the outcomes of all concurrent writes unknown.
+CONCURRENT_WRITES_PER_GROUP = 6
 PROGRESS_STEP = 10_000
 
 
@@ -32,6 +35,7 @@ class Recorder:
         self.histories: defaultdict[str, list[Operation]] = defaultdict(list)
         self.answered = 0
         self.unknown: Counter[str] = Counter()
+        self.write_slots = defaultdict[str, Semaphore](partial(Semaphore, CONCURRENT_WRITES_PER_GROUP))
 
     def send(self, node: Node, client: Client, group: str, request: Request) -> bool:
         """Returns whether the outcome is known."""
@@ -56,8 +60,12 @@ class Recorder:
                 # Most requests contend for the newest groups. The others find what a returning node has changed.
                 age = int(rng.expovariate(1 if rng.random() < 0.7 else 0.1))
                 group = f"{kind}:{self.answered // OPERATIONS_PER_GROUP // len(REQUESTS_BY_KIND) - age}"
-                is_closed = self.unknown[group] >= UNKNOWN_OUTCOMES_PER_GROUP
-                if not self.send(node, client, group, read_all(group) if is_closed else choose_request(rng, group)):
+                slots = self.write_slots[group]
+                may_write = self.unknown[group] < UNKNOWN_OUTCOMES_PER_GROUP and slots.acquire(blocking=False)
+                is_known = self.send(node, client, group, choose_request(rng, group) if may_write else read_all(group))
+                if may_write:
+                    slots.release()
+                if not is_known:
                     return
 
 
