@@ -52,6 +52,8 @@ pub(super) struct SimNode {
     pub(super) log_age_ms_max: Option<u64>,
     pub(super) rng_seed: u64,
     pub(super) process_start_count: AtomicU32,
+    /// How many times the node has become ready.
+    pub(super) ready_count: AtomicU32,
     pub(super) process_state: Mutex<ProcessState>,
     pub(super) last_recorded_node_state: Mutex<NodeState>,
     /// When the simulator last noticed that the process had exited, in microseconds.
@@ -69,6 +71,7 @@ impl SimNode {
     pub(super) fn set_state(&self, state: NodeState) {
         let before = std::mem::replace(&mut *self.last_recorded_node_state.lock(), state);
         if before != state {
+            self.ready_count.fetch_add(u32::from(state == NodeState::Up), Ordering::Relaxed);
             self.recorder.record(RunEvent::NodeStateChanged { node: self.id, state });
         }
     }
@@ -88,6 +91,10 @@ impl SimNode {
     /// Returns how many times the node has been started.
     pub(super) fn process_start_count(&self) -> u32 {
         self.process_start_count.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn ready_count(&self) -> u32 {
+        self.ready_count.load(Ordering::Relaxed)
     }
 
     /// Asks the current process to shut down gracefully.

@@ -250,6 +250,7 @@ impl SimulatedWorld {
             log_age_ms_max: shape.log_age_ms_max,
             rng_seed,
             process_start_count: Default::default(),
+            ready_count: Default::default(),
             process_state: Mutex::new(ProcessState::Running),
             last_recorded_node_state: Mutex::new(NodeState::Down),
             shutdown_sender: watch::Sender::new(0),

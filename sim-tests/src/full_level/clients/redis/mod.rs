@@ -20,7 +20,7 @@ use crate::full_level::node::SimNode;
 use crate::internal::plan::redis::{
     KeyKind, RedisClientTask, ScheduledRedisTask, WorkloadCommand, WorkloadKey,
 };
-use crate::internal::plan::{FaultClass, NodeId, generate_redis_tasks};
+use crate::internal::plan::{FaultClass, generate_redis_tasks};
 use crate::internal::record::{NodeState, RedisReply, RedisRequest, RunEvent};
 
 const LOCK_TTL_MS: u64 = 2_500;
@@ -108,12 +108,24 @@ struct ConnectionPool {
 struct PooledConnection {
     connection: RedisConnection,
     id: usize,
-    node: NodeId,
+    node: Arc<SimNode>,
+    /// How many times the node had become ready when this connection was opened.
+    node_ready_count: u32,
     /// How many times the node had been started when this connection was opened. A higher count means that
     /// the node has restarted, and the connection is dead.
     node_start_count: u32,
     /// Selects the Redis commands with which the current task sends its planned ones.
     variant: u64,
+}
+
+impl PooledConnection {
+    /// Keeps the connection unused. Returns `None` if the node has closed it and has since become ready again. The next
+    /// command's failure would otherwise count against a node that is healthy by now.
+    async fn hold(&mut self, duration_ms: u64) -> Option<()> {
+        tokio::time::sleep(Duration::from_millis(duration_ms)).await;
+        let has_recovered = self.node.ready_count() != self.node_ready_count;
+        (!(has_recovered && self.connection.is_closed())).then_some(())
+    }
 }
 
 impl ConnectionPool {
@@ -159,7 +171,7 @@ impl ConnectionPool {
                 let acquire = WorkloadCommand::SetIfAbsent(Some(LOCK_TTL_MS));
                 let (id, reply) = self.send_pipeline(&mut pooled, &[(key, acquire)]).await?;
                 if reply != RedisReply::Nil {
-                    tokio::time::sleep(Duration::from_millis(hold_ms)).await;
+                    pooled.hold(hold_ms).await?;
                     self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::ReleaseLock(id))]).await?;
                 }
             }
@@ -170,7 +182,7 @@ impl ConnectionPool {
             }
             RedisClientTask::WebRequest(key, save_ms) => {
                 self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::Read)]).await?;
-                tokio::time::sleep(Duration::from_millis(save_ms)).await;
+                pooled.hold(save_ms).await?;
                 self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::Set(None))]).await?;
             }
         }
@@ -208,14 +220,15 @@ impl ConnectionPool {
         {
             let mut idle = self.idle_connections.lock();
             idle.retain_mut(|pooled| {
-                pooled.node != node.id
+                pooled.node.id != node.id
                     || pooled.node_start_count == start_count && !pooled.connection.is_closed()
             });
-            if let Some(index) = idle.iter().position(|pooled| pooled.node == node.id) {
+            if let Some(index) = idle.iter().position(|pooled| pooled.node.id == node.id) {
                 return Some(idle.remove(index));
             }
         }
         let asked_at_us = context.recorder.now_us();
+        let node_ready_count = node.ready_count();
         let Some(connection) = RedisConnection::open(context, node).await else {
             let failure = "did not accept a Redis connection".to_owned();
             context.recorder.record(RunEvent::NodeFailedToServe { node: node.id, asked_at_us, failure });
@@ -226,7 +239,8 @@ impl ConnectionPool {
         Some(PooledConnection {
             connection,
             id: state.redis_connection_count,
-            node: node.id,
+            node: node.clone(),
+            node_ready_count,
             node_start_count: start_count,
             variant: 0,
         })
@@ -256,7 +270,7 @@ impl ConnectionPool {
                 pipeline_first_request_id: first_id,
                 connection_id: pooled.id,
                 region_index: context.region_index,
-                node: pooled.node,
+                node: pooled.node.id,
                 key,
                 command,
             }));
