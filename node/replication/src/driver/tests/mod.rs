@@ -18,7 +18,7 @@ use sojourn_proto::session::v1::TouchRequest;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 
-use self::cluster::{Cluster, TestNode, eventually};
+use self::cluster::{Cluster, eventually};
 use self::memory::key_in_partition;
 use crate::{Consistency, ForwardError};
 
