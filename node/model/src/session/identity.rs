@@ -75,7 +75,10 @@ impl Identity<'_> {
         let has_own_login = |id: &&RegisterWrite<Rotation>| {
             let is_own =
                 |login| self.was_granted_to_rival(login, winner) && !self.was_granted_to_rival(login, id);
-            !self.ids.is_rotated_away(id) && self.logins.writes().iter().any(is_own)
+            // A rotation of one twin also has the other's login in its history, which does not make that login its own.
+            !self.ids.is_rotated_away(id)
+                && !self.ids.descends_from_invalidated_id(id)
+                && self.logins.writes().iter().any(is_own)
         };
         self.ids
             .writes()

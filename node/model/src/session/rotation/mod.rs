@@ -18,6 +18,10 @@ pub const REPLACED_IDS_MAX: usize = 8;
 /// The longest grace period during which a replaced ID is still accepted, in milliseconds.
 pub const OLD_ID_GRACE_PERIOD_MS_MAX: u64 = 600_000;
 
+/// Replaces the end of a grace period that has passed. No clock accepts the ID again, but it still differs from an ID that
+/// was invalidated immediately.
+const GRACE_PERIOD_EXPIRED_MS: u64 = 1;
+
 /// One rotation of a session's ID.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Rotation {
@@ -42,8 +46,8 @@ pub struct Rotation {
 pub struct ReplacedId {
     /// The hash of the secret part of the replaced session ID.
     pub secret: SessionIdSecretHash,
-    /// The end of the ID's grace period, in milliseconds since the Unix epoch. 0 means that the ID is no
-    /// longer accepted.
+    /// The end of the ID's grace period, in milliseconds since the Unix epoch. 0 means that the ID was
+    /// invalidated without one.
     pub accepted_until_ms: u64,
 }
 
@@ -107,6 +111,21 @@ impl Register<Rotation> {
         rivals.any(|rival| {
             *secret == SessionIdSecretHash::FOR_UNROTATED_ID
                 || rival.replaced.iter().any(|it| it.secret == *secret)
+        })
+    }
+
+    /// Returns whether only routine rotations lead to `write` from an ID that a concurrent write has invalidated
+    /// immediately. Whoever held that ID must not keep the session by rotating it.
+    pub(super) fn descends_from_invalidated_id(&self, write: &RegisterWrite<Rotation>) -> bool {
+        let Some(rotation) = write.value.as_ref().filter(|_| !write.has_no_grace_period()) else {
+            return false;
+        };
+        let had_grace =
+            |secret| rotation.replaced.iter().any(|it| it.secret == secret && it.accepted_until_ms > 0);
+        self.writes().iter().filter_map(|it| it.value.as_ref()).any(|rival| {
+            // A binding lists its own ID, without replacing it.
+            let mut replaced = rival.replaced.iter().filter(|it| it.secret != rival.secret);
+            replaced.any(|it| it.accepted_until_ms == 0 && had_grace(it.secret))
         })
     }
 
@@ -225,9 +244,11 @@ impl Register<Rotation> {
                 let until_ms = self.old_session_id_accepted_until_ms(&earlier).unwrap_or_default();
                 // A rotation without a grace period also ends all earlier grace periods. Otherwise, a
                 // pre-login ID would give access to the logged-in session.
-                let is_accepted =
-                    (grace_ms > 0 || crate::injected_bug!(GraceOutlivesLogin)) && now_ms < until_ms;
-                let accepted_until_ms = if is_accepted { until_ms } else { 0 };
+                let accepted_until_ms = match grace_ms > 0 || crate::injected_bug!(GraceOutlivesLogin) {
+                    true if now_ms < until_ms => until_ms,
+                    true => until_ms.min(GRACE_PERIOD_EXPIRED_MS),
+                    false => 0,
+                };
                 replaced.push(ReplacedId { secret: earlier, accepted_until_ms });
             }
         }

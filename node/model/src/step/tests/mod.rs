@@ -1,6 +1,7 @@
 //! Tests the exact state, fragment and reply that each command produces.
 
 mod changes;
+mod double_click;
 mod histories;
 mod import;
 mod lifecycle;
