@@ -46,8 +46,8 @@ impl Replication {
         is_rebuilding || !self.context.state.lock().core.in_sync().knows_of_majority()
     }
 
-    /// Unstable. Tells the region that this node has begun to shut down. If the region has to choose between this node
-    /// and another one, it then keeps the other.
+    /// Unstable. Reports that this node has begun to shut down. If the region must evict either this node or
+    /// another one, it then evicts this one.
     #[doc(hidden)]
     pub fn announce_shutdown(&self) {
         self.context.handle_input(CoreInput::InSync(Input::Stopping));

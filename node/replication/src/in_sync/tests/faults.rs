@@ -162,29 +162,23 @@ fn evicted_node_returns_when_its_stall_spreads_to_the_region() {
 }
 
 #[test]
-fn drained_end_of_a_cut_link_makes_way_for_the_evicted_end() {
-    let mut region = Region::new(3, false);
-    region.disconnect(2, 3);
-    run(&mut region, 1_400);
-    assert_eq!(region.readers(), [1, 2]);
-    mark_idle(&mut region, 2);
-    for ms in [1_400, 6_000] {
-        run(&mut region, ms);
-        assert_eq!(region.readers(), [1, 3]);
-    }
-    assert!(region.is_safe());
-}
-
-#[test]
-fn stopping_end_of_a_cut_link_is_the_one_that_is_evicted() {
-    for is_cut_first in [false, true] {
-        let mut region = Region::new(3, false);
+fn drained_or_stopping_end_of_a_cut_link_makes_way_for_the_other_end() {
+    let drain: fn(&mut Region) = |region| mark_idle(region, 2);
+    let stop: fn(&mut Region) = |region| region.handle(2, Input::Stopping);
+    for (size, is_evicted_first, withdraw) in
+        [(3, true, drain), (3, true, stop), (3, false, stop), (5, true, stop), (5, false, stop)]
+    {
+        let mut region = Region::new(size, false);
+        let all_but = |excluded| Vec::from_iter((1..=size).filter(|id| *id != excluded));
         region.disconnect(2, 3);
-        run(&mut region, if is_cut_first { 1_400 } else { 0 });
-        region.handle(2, Input::Stopping);
+        if is_evicted_first {
+            run(&mut region, 1_400);
+            assert_eq!(region.readers(), all_but(3));
+        }
+        withdraw(&mut region);
         for ms in [1_400, 6_000] {
             run(&mut region, ms);
-            assert_eq!(region.readers(), [1, 3]);
+            assert_eq!(region.readers(), all_but(2));
         }
         assert!(region.is_safe());
     }
