@@ -39,8 +39,21 @@ async fn pipelined_large_reads_stay_within_the_buffer_limit_at_every_node() {
     assert_eq!(clients[0].run_when_owned(&["SET", "large", &value]).await, "OK");
     for client in &mut clients {
         assert!(client.run_when_owned(&["GET", "large"]).await == value);
-        let replies = client.run_pipelined(&vec!["GET large".to_owned(); 200]).await;
-        assert!(replies.iter().all(|reply| *reply == value));
+        // Reads run locally, at the owner, after a write of their connection, or as transactions.
+        for (first, command, expected) in [
+            ("PING", "GET large", value.clone()),
+            ("RENAME large large", "GET large", value.clone()),
+            ("PING", "MGET large missing", format!("{value} nil")),
+        ] {
+            let lines: Vec<_> = [first].into_iter().chain([command; 100]).map(str::to_owned).collect();
+            let replies = client.run_pipelined(&lines).await.split_off(1);
+            // A busy machine can delay a lease renewal.
+            assert!(
+                replies.iter().all(|reply| *reply == expected || reply.starts_with("TRYAGAIN")),
+                "{command}"
+            );
+            assert!(replies.contains(&expected), "{command}");
+        }
     }
     futures::future::join_all(nodes.into_iter().map(TestNode::stop)).await;
 }

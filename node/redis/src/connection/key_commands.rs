@@ -266,9 +266,11 @@ impl Connection {
             WaitingCommand::start_in_order(&client, pipeline, version, (permit, span), keys, request);
             return true;
         };
+        let reply_start = pipeline.staged_replies.len();
         let destination = (&mut pipeline.staged_replies, &mut pipeline.unacknowledged_writes);
         match span.in_scope(|| request.attempt(&client, version, (&mut batch, &permit), key, destination)) {
-            Ok(()) => {
+            Ok(counts) => {
+                request.count(&client, &permit, &pipeline.staged_replies[reply_start..], counts);
                 pipeline.unacknowledged_writes.add_span(span);
                 pipeline.queue_latest_replies_of(access, &server.key_service);
             }

@@ -102,7 +102,7 @@ impl OwnedRequest {
         }
     }
 
-    /// Like [`attempt_on_key`], and counts the request if it has finished.
+    /// Like [`attempt_on_key`], and returns the counts of a block that has run.
     pub(super) fn attempt(
         &self,
         client: &ClientContext,
@@ -110,7 +110,7 @@ impl OwnedRequest {
         (batch, permit): (&mut RedisFastPathContext<'_>, &RequestPermit<'_>),
         key: Key,
         (output, unacknowledged): Destination<'_>,
-    ) -> Result<(), Wait> {
+    ) -> Result<Option<BlockCounts>, Wait> {
         let reply_start = output.len();
         let mut counts = BlockCounts::default();
         let guards = (batch, permit);
@@ -140,9 +140,7 @@ impl OwnedRequest {
                 },
             ),
         }?;
-        let reply = &output[reply_start..];
-        self.count(client, permit, reply, (!Reply::is_encoded_error(reply)).then_some(counts));
-        Ok(())
+        Ok((!Reply::is_encoded_error(&output[reply_start..])).then_some(counts))
     }
 
     pub(super) fn may_be_forwarded(&self, client: &ClientContext) -> bool {

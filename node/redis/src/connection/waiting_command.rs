@@ -14,6 +14,7 @@ use tracing::{Instrument, Span};
 use super::pipeline::{EncodedReplies, InFlightKeyAccess, ReplyPipeline, wait_until_acknowledged};
 use super::request::{OwnedRequest, Wait};
 use crate::client::ClientContext;
+use crate::forwarded::FORWARDED_COMMAND_BYTES_MAX;
 use crate::protocol::{ProtocolVersion, Reply};
 
 pub(super) struct WaitingCommand {
@@ -23,6 +24,8 @@ pub(super) struct WaitingCommand {
     span: Span,
     request: OwnedRequest,
     reply_sender: oneshot::Sender<Outcome>,
+    /// Whether this is a read whose reply must wait for earlier ones.
+    is_reading_ahead: bool,
 }
 
 enum Outcome {
@@ -52,13 +55,15 @@ impl WaitingCommand {
         request: OwnedRequest,
     ) -> Self {
         let (reply_sender, reply) = oneshot::channel();
+        let is_reading_ahead = pipeline.has_queued_replies() && !request.access().is_write();
         pipeline.enqueue_pending_reply(
             &client.server_state.key_service,
             InFlightKeyAccess { keys, access: request.access() },
             request.memory_bytes(),
             Box::pin(wait_for_reply(reply)),
         );
-        Self { client: client.clone(), version, permit: permit.into_owned(), span, request, reply_sender }
+        let permit = permit.into_owned();
+        Self { client: client.clone(), version, permit, span, request, reply_sender, is_reading_ahead }
     }
 
     /// Runs the request in a task, after the connection's commands that share a key with it, unless both only read.
@@ -89,7 +94,7 @@ impl WaitingCommand {
         let service = &client.server_state.key_service;
         let mut output = Vec::new();
         let mut writes = UnacknowledgedWrites::default();
-        {
+        let counts = {
             let Some(mut batch) = service.begin_batch(client.namespace()) else { return self.spawn(None) };
             let attempted = self.span.in_scope(|| {
                 self.request.attempt(
@@ -100,10 +105,15 @@ impl WaitingCommand {
                     (&mut output, &mut writes),
                 )
             });
-            if let Err(wait) = attempted {
-                return self.forward_or_spawn(&batch, key, wait);
+            match attempted {
+                Ok(counts) => counts,
+                Err(wait) => return self.forward_or_spawn(&batch, key, wait),
             }
+        };
+        if self.is_reading_ahead && output.len() > FORWARDED_COMMAND_BYTES_MAX {
+            return self.postpone_large_read(None);
         }
+        self.request.count(&client, &self.permit, &output, counts);
         writes.add_span(self.span.clone());
         if wait_until_acknowledged(service, writes).await {
             self.send_encoded(output);
@@ -138,6 +148,7 @@ impl WaitingCommand {
     fn postpone_large_read(mut self, wait: Wait) {
         let (reply_sender, reply) = oneshot::channel();
         let connection = std::mem::replace(&mut self.reply_sender, reply_sender);
+        self.is_reading_ahead = false;
         let start = move || {
             self.spawn(wait);
             reply
@@ -151,6 +162,9 @@ impl WaitingCommand {
         let run = async move {
             let transaction = self.request.run_transaction(&self.client, &self.permit, wait);
             let (reply, counts) = self.client.server_state.key_service.run_with_forwarding(transaction).await;
+            if self.is_reading_ahead && reply.memory_bytes() > FORWARDED_COMMAND_BYTES_MAX {
+                return self.postpone_large_read(wait);
+            }
             self.send(&reply, counts);
         };
         spawner.spawn("redis.command", Box::pin(run.instrument(span)));
