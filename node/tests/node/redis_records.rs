@@ -45,14 +45,9 @@ async fn pipelined_large_reads_stay_within_the_buffer_limit_at_every_node() {
             ("RENAME large large", "GET large", value.clone()),
             ("PING", "MGET large missing", format!("{value} nil")),
         ] {
-            let lines: Vec<_> = [first].into_iter().chain([command; 100]).map(str::to_owned).collect();
-            let replies = client.run_pipelined(&lines).await.split_off(1);
-            // A busy machine can delay a lease renewal.
-            assert!(
-                replies.iter().all(|reply| *reply == expected || reply.starts_with("TRYAGAIN")),
-                "{command}"
-            );
-            assert!(replies.contains(&expected), "{command}");
+            let lines: Vec<_> = [first].into_iter().chain([command; 200]).map(str::to_owned).collect();
+            let replies = client.run_pipelined_when_owned(&lines).await;
+            assert!(replies[1..].iter().all(|reply| *reply == expected), "{first}, {command}");
         }
     }
     futures::future::join_all(nodes.into_iter().map(TestNode::stop)).await;

@@ -6,6 +6,8 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
+const NO_OWNER_SUFFIX: &str = "nothing was changed (NO_REPLICA)";
+
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -88,8 +90,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisClient<S> {
         with_timeout(async {
             loop {
                 let reply = self.run_command(parts).await.expect("the connection must stay open");
-                if !reply.ends_with("nothing was changed (NO_REPLICA)") {
+                if !reply.ends_with(NO_OWNER_SUFFIX) {
                     return reply;
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        })
+        .await
+    }
+
+    /// Like [`Self::run_when_owned`], but repeats a whole pipeline.
+    pub(crate) async fn run_pipelined_when_owned(&mut self, lines: &[String]) -> Vec<String> {
+        with_timeout(async {
+            loop {
+                let replies = self.run_pipelined(lines).await;
+                if !replies.iter().any(|reply| reply.ends_with(NO_OWNER_SUFFIX)) {
+                    return replies;
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
