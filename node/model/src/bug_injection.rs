@@ -167,6 +167,9 @@ injected_bugs! {
         SyncedOnlyAtOwner "synced-only-at-owner" "A `SYNCED` Redis write is acknowledged once its owner has synced it (I29).",
         RefreshKeepsOnlyTheExtension "refresh-keeps-only-the-extension" "A lazy TTL refresh stores the time since the last one as the TTL (I29).",
         RemovalMissesShards "removal-misses-shards" "A member of a sorted set is removed only from the root (I29).",
+        LastUserIsForgotten "last-user-is-forgotten" "A Redis key that its user has left escapes that user's global logout (G2).",
+        LastUserOutlastsLogin "last-user-outlasts-login" "A Redis key stays attributed to its user after another has logged in (G4).",
+        IndexNamesNoUser "index-names-no-user" "A Spring session does not get the user of its principal index (G2, G4).",
         // Erasure and cluster rules.
         ErasureSparesSessions "erasure-spares-sessions" "An erasure does not log its user out (G2).",
         ClusterGrantsAreIgnored "cluster-grants-are-ignored" "A node applies its grants file although a cluster rule overrides it (I24).",

@@ -119,6 +119,15 @@ pub(super) struct SharedRunState {
     pub(super) progress: Mutex<RunProgress>,
 }
 
+/// A Redis command that returns a count, and what every region must reply at the end of the run.
+#[derive(Clone)]
+pub(super) struct ExpectedRedisReply {
+    /// The guarantee that another reply would violate.
+    pub(super) invariant: &'static str,
+    pub(super) command: String,
+    pub(super) count: i64,
+}
+
 #[derive(Default)]
 pub(super) struct RunProgress {
     pub(super) status_reports_by_node: BTreeMap<NodeId, NodeStatusReport>,
@@ -146,6 +155,7 @@ pub(super) struct RunProgress {
     pub(super) regions_done_with_liveness_check: usize,
     /// The Redis keys of the simulated web sessions that were logged out.
     pub(super) logged_out_redis_keys: Vec<String>,
+    pub(super) expected_redis_replies: Vec<ExpectedRedisReply>,
     /// The number of regions that have checked that no logged-out Redis session was resurrected.
     pub(super) regions_done_with_redis_logout_check: usize,
     /// The number of regions whose Redis clients have finished their planned workload.

@@ -33,6 +33,7 @@ mod reads_of_all;
 mod redis_bad_node;
 mod redis_commits;
 mod redis_failover;
+pub(crate) mod redis_logins;
 mod redis_long_freeze;
 mod redis_membership;
 mod redis_new_region;
@@ -167,6 +168,7 @@ pub const GENERATED_SCENARIOS: &[Scenario] = &[
     redis_commits::LATE_COMMITS,
     redis_commits::MAJORITY_CRASH,
     redis_membership::SHUTDOWN_ACROSS_CUT_LINK,
+    redis_logins::SCENARIO,
 ];
 
 /// Iterates over all scenarios: first the generated ones, then the regression tests.

@@ -8,8 +8,9 @@ use std::time::Duration;
 use sojourn_node::env::{Rng, SeedableRng, StdRng};
 
 use super::redis::{RedisConnection, express_session_key};
-use super::{ClientContext, RETRY_INTERVAL, SimulationPhase};
+use super::{ClientContext, RETRY_INTERVAL, SimulationPhase, redis_logins};
 use crate::internal::record::{RedisReply, RunEvent};
+use crate::internal::scenarios::redis_logins::SCENARIO as LOGINS_SCENARIO;
 
 /// The maximum time between a logout and the session save that races with it, in milliseconds.
 const LOGOUT_RACE_WINDOW_MS: u64 = 120;
@@ -21,7 +22,11 @@ const KEYS_PER_MGET_MAX: usize = 500;
 #[allow(clippy::disallowed_methods, reason = "tasks of a simulated host")]
 pub(super) async fn run_browsers(context: ClientContext) {
     for number in 0..context.plan.shape.redis_web_users_per_region {
-        tokio::spawn(run_browser(context.clone(), number));
+        if context.plan.scenario.as_deref() == Some(LOGINS_SCENARIO.name) {
+            tokio::spawn(redis_logins::run_web_user(context.clone(), number));
+        } else {
+            tokio::spawn(run_browser(context.clone(), number));
+        }
     }
     context.shared_state.wait_for_phase(|stage| *stage >= SimulationPhase::ReplicaComparison).await;
     let deleted_keys = context.shared_state.progress.lock().logged_out_redis_keys.clone();
@@ -31,7 +36,9 @@ pub(super) async fn run_browsers(context: ClientContext) {
         context.recorder.record(RunEvent::ViolationDetected { invariant: "I28", detail });
         return;
     }
-    context.shared_state.progress.lock().regions_done_with_redis_logout_check += 1;
+    if redis_logins::check_outcomes(&context).await {
+        context.shared_state.progress.lock().regions_done_with_redis_logout_check += 1;
+    }
 }
 
 /// Returns the index of the first key in `keys` that exists in this region, or `None` if none exists. Retries

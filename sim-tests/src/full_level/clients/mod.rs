@@ -10,6 +10,7 @@ mod directory;
 mod feed_pauses;
 mod load;
 mod redis;
+mod redis_logins;
 mod request;
 mod state_table;
 mod tokens;

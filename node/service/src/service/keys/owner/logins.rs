@@ -102,7 +102,9 @@ impl RedisKeyService {
                         }
                     }
                 }
-                if let (RedisKeyAction::Update, Some(previous_login)) = (&write.action, &previous_login) {
+                if let (RedisKeyAction::Update, Some(previous_login)) = (&write.action, &previous_login)
+                    && !sojourn_model::injected_bug!(LastUserIsForgotten)
+                {
                     auth.continue_attribution(previous_login);
                 }
                 Box::pin(coordinator.index_claims_of_redis_key(namespace, key, auth, deadline_ms, deadline))
