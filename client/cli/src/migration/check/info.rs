@@ -2,6 +2,8 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
+use std::collections::BTreeSet;
+
 use sojourn_node::redis::internal::usage::{Cause, Severity, UsageFinding};
 
 use crate::migration::topology::info_field;
@@ -10,26 +12,42 @@ use crate::migration::topology::info_field;
 pub(super) const DATABASE_COUNT: i64 = 16;
 const COMMAND_NAME_LEN_MAX: usize = 64;
 const COMMANDS_MAX: usize = 1_000;
-/// Backup tools, resharding and this check send these, so they say nothing about the applications.
+/// Backup tools, resharding and this check send these, so they do not prove that an application needs them.
 const TOOL_COMMANDS: [&str; 5] = ["dump", "migrate", "object", "randomkey", "restore"];
 /// A tool that examines keys sends at most this many `SCAN`s, plus one for every `KEYS_PER_TOOL_SCAN_MIN` keys.
 const EXTRA_TOOL_SCANS_MAX: u64 = 32;
 const KEYS_PER_TOOL_SCAN_MIN: u64 = 100;
 
 /// Returns the names and call counts in `INFO commandstats`.
-pub(super) fn parse_command_stats(info: &str) -> impl Iterator<Item = (&str, u64)> {
+pub(super) fn parse_command_stats(info: &str) -> Vec<(&str, u64)> {
     let stats = info.lines().filter_map(|line| {
         let (name, fields) = line.strip_prefix("cmdstat_")?.split_once(':')?;
         Some((name, number_in(fields, "calls")?))
     });
-    let stats =
-        Vec::from_iter(stats.filter(|(name, _)| name.len() <= COMMAND_NAME_LEN_MAX).take(COMMANDS_MAX));
-    let ignores_scans = are_scans_from_checks(&stats);
-    let is_from_tool = move |name: &str| {
-        name == "scan" && ignores_scans
-            || name.split('|').next().is_some_and(|name| TOOL_COMMANDS.contains(&name))
-    };
-    stats.into_iter().filter(move |(name, _)| !is_from_tool(name))
+    stats.filter(|(name, _)| name.len() <= COMMAND_NAME_LEN_MAX).take(COMMANDS_MAX).collect()
+}
+
+/// Returns the statistics without the commands that tools probably sent.
+pub(super) fn application_commands<'a>(stats: &[(&'a str, u64)]) -> impl Iterator<Item = (&'a str, u64)> {
+    let ignores_scans = are_scans_from_checks(stats);
+    let is_from_tool = move |name: &str| name == "scan" && ignores_scans || to_tool_command(name).is_some();
+    stats.iter().copied().filter(move |(name, _)| !is_from_tool(name))
+}
+
+pub(super) fn find_tool_commands(stats: &[(&str, u64)]) -> Option<UsageFinding> {
+    let called = stats.iter().filter(|(_, calls)| *calls > 0);
+    let names: BTreeSet<_> = called.filter_map(|(name, _)| to_tool_command(name)).collect();
+    (!names.is_empty()).then(|| {
+        let names = Vec::from_iter(names).join(", ").to_uppercase();
+        let problem = format!("Redis has received commands that Sojourn lacks, probably from tools: {names}");
+        let remedy = "If an application sends them, keep that part of it on Redis.";
+        UsageFinding::new(Severity::Notice, Cause::UnsupportedCommands, problem, remedy)
+    })
+}
+
+/// Redis counts a subcommand as `object|encoding`.
+fn to_tool_command(name: &str) -> Option<&str> {
+    name.split('|').next().filter(|command| TOOL_COMMANDS.contains(command))
 }
 
 /// Returns whether earlier checks explain the number of `SCAN`s. Redis does not record who sent them. However, a

@@ -163,7 +163,9 @@ fn examine(
     for server in &mut servers {
         match server.command_stats(deadline) {
             Ok(stats) => {
-                info::parse_command_stats(&stats).for_each(|(name, calls)| survey.add_command(name, calls))
+                let stats = info::parse_command_stats(&stats);
+                info::application_commands(&stats).for_each(|(name, calls)| survey.add_command(name, calls));
+                extras.findings.extend(info::find_tool_commands(&stats));
             }
             Err(reason) => extras.add_failure(format!("The commands that clients send: INFO {reason}.")),
         }
@@ -185,7 +187,7 @@ fn fetch_live_report(node: &mut Server, scope: &SampleScope<'_>) -> MigrationRes
         |reason: &str, message: String| CliError::RejectedByCluster { reason: reason.to_owned(), message };
     let section = node
         .read_info("usage")?
-        .map_err(|refusal| rejected("CHECK_DENIED", format!("{}: INFO usage {refusal}", node.address)))?;
+        .map_err(|failure| rejected("CHECK_DENIED", format!("{}: INFO usage {failure}", node.address)))?;
     let report = info_field(&section, "usage").and_then(|json| serde_json::from_str(json).ok());
     report.ok_or_else(|| {
         MigrationError::Fatal(rejected(

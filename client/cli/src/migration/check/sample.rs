@@ -9,7 +9,7 @@ use sojourn_node::redis::internal::usage::{SampledKey, SampledValue, Survey, Usa
 use tokio::time::Instant;
 
 use super::info::{DATABASE_COUNT, parse_keyspace};
-use super::server::{Refusal, Server};
+use super::server::{CommandFailure, Server};
 use crate::migration::key_type::{KEY_BYTES_MAX, KeyType};
 use crate::migration::pass::prefix_to_glob_pattern;
 
@@ -67,7 +67,7 @@ struct Sampler<'a> {
     keys_left: usize,
     bytes_left: usize,
     /// The number of keys that could not be read, by command and cause.
-    unread_keys: BTreeMap<(&'static str, Refusal), u64>,
+    unread_keys: BTreeMap<(&'static str, CommandFailure), u64>,
     long_name_count: u64,
     random_draw_count: usize,
 }
@@ -101,10 +101,10 @@ pub(super) fn sample_keys(
         match sampler.sample_page(&mut servers[listing.server_index], &mut listing, page_size) {
             Ok(()) if matches!(listing.method, ListingMethod::Finished) => {}
             Ok(()) => listings.push_back(listing),
-            Err((_, Refusal::TimedOut)) if sampler.keys_left < scope.keys_max => limit = Some("time"),
-            Err((command, refusal)) => {
+            Err((_, CommandFailure::TimedOut)) if sampler.keys_left < scope.keys_max => limit = Some("time"),
+            Err((command, failure)) => {
                 report
-                    .add_failure(format!("The keys of database {}: {command} {refusal}.", listing.database));
+                    .add_failure(format!("The keys of database {}: {command} {failure}.", listing.database));
             }
         }
         pages_left -= 1;
@@ -125,8 +125,8 @@ pub(super) fn sample_keys(
     if sampler.long_name_count > 0 {
         report.not_examined.push(format!("{} keys with names of over 4 KiB.", sampler.long_name_count));
     }
-    for ((command, refusal), count) in sampler.unread_keys {
-        report.add_failure(format!("{count} keys: {command} {refusal}."));
+    for ((command, failure), count) in sampler.unread_keys {
+        report.add_failure(format!("{count} keys: {command} {failure}."));
     }
 }
 
@@ -162,7 +162,7 @@ fn plan_listings(servers: &[Server], scope: &SampleScope<'_>, report: &mut Usage
 }
 
 /// The command that failed, and why.
-type StepResult<T> = Result<T, (&'static str, Refusal)>;
+type StepResult<T> = Result<T, (&'static str, CommandFailure)>;
 
 fn command(name: &str, key: &[u8]) -> Cmd {
     let mut command = redis::cmd(name);
@@ -187,7 +187,7 @@ impl Sampler<'_> {
                 reply => {
                     return Err((
                         "SELECT",
-                        reply.map_or_else(|refusal| refusal, |reply| Refusal::of(&reply)),
+                        reply.map_or_else(|failure| failure, |reply| CommandFailure::of(&reply)),
                     ));
                 }
             }
@@ -222,13 +222,13 @@ impl Sampler<'_> {
                 scan.arg(*cursor).arg("MATCH").arg(prefix_to_glob_pattern(self.scope.prefix));
                 // `COUNT` is the number of keys to visit, of which few may have the prefix.
                 scan.arg("COUNT").arg(if self.scope.prefix.is_empty() { count } else { KEYS_PER_PAGE });
-                let reply = server.query(&scan, self.deadline).map_err(|refusal| ("SCAN", refusal))?;
+                let reply = server.query(&scan, self.deadline).map_err(|failure| ("SCAN", failure))?;
                 if matches!(reply, Value::ServerError(_)) {
                     listing.method = ListingMethod::RandomKey { seen: BTreeSet::new() };
                     return Ok(Vec::new());
                 }
                 let (next, names) = <(u64, Vec<Vec<u8>>)>::from_redis_value(reply)
-                    .map_err(|_| ("SCAN", Refusal::UnexpectedReply))?;
+                    .map_err(|_| ("SCAN", CommandFailure::UnexpectedReply))?;
                 listing.method =
                     if next == 0 { ListingMethod::Finished } else { ListingMethod::Scan { cursor: next } };
                 Ok(names)
@@ -237,13 +237,13 @@ impl Sampler<'_> {
                 const COMMANDS: &str = "SCAN failed, and RANDOMKEY";
                 let replies = server.exchange(&vec![redis::cmd("RANDOMKEY"); count], self.deadline);
                 let mut names = Vec::new();
-                for reply in replies.map_err(|refusal| (COMMANDS, refusal))? {
+                for reply in replies.map_err(|failure| (COMMANDS, failure))? {
                     match reply {
                         Value::BulkString(name) if seen.insert(*blake3::hash(&name).as_bytes()) => {
                             names.push(name)
                         }
                         Value::BulkString(_) | Value::Nil => {}
-                        reply => return Err((COMMANDS, Refusal::of(&reply))),
+                        reply => return Err((COMMANDS, CommandFailure::of(&reply))),
                     }
                 }
                 self.random_draw_count += count;
@@ -260,7 +260,7 @@ impl Sampler<'_> {
     fn exchange(&self, server: &mut Server, commands: &[Cmd]) -> StepResult<Vec<Value>> {
         match commands {
             [] => Ok(Vec::new()),
-            _ => server.exchange(commands, self.deadline).map_err(|refusal| ("reading them", refusal)),
+            _ => server.exchange(commands, self.deadline).map_err(|failure| ("reading them", failure)),
         }
     }
 
@@ -269,10 +269,10 @@ impl Sampler<'_> {
     }
 
     fn note_unread_key(&mut self, command: &'static str, reply: &Value) {
-        match Refusal::of(reply) {
+        match CommandFailure::of(reply) {
             // The key has changed or moved since it was listed.
-            Refusal::Rejected(code) if matches!(code.as_str(), "WRONGTYPE" | "ASK") => {}
-            refusal => *self.unread_keys.entry((command, refusal)).or_default() += 1,
+            CommandFailure::Rejected(code) if matches!(code.as_str(), "WRONGTYPE" | "ASK") => {}
+            failure => *self.unread_keys.entry((command, failure)).or_default() += 1,
         }
     }
 

@@ -20,7 +20,7 @@ const FATAL_CODES: [&str; 4] = ["NOAUTH", "LOADING", "BUSY", "DENIED"];
 
 /// Why a command has no result. It completes a sentence that starts with the command's name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Refusal {
+pub(super) enum CommandFailure {
     /// The server replied with this error code.
     Rejected(String),
     UnexpectedReply,
@@ -28,7 +28,7 @@ pub(super) enum Refusal {
     Disconnected,
 }
 
-impl Refusal {
+impl CommandFailure {
     pub(super) fn of(reply: &Value) -> Self {
         match reply {
             Value::ServerError(error) => {
@@ -39,7 +39,7 @@ impl Refusal {
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for CommandFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Rejected(code) => write!(f, "was rejected ({code})"),
@@ -54,7 +54,7 @@ pub(super) struct Server {
     pub(super) address: Address,
     /// `None` after a failure, which can leave replies unread.
     connection: Option<Connection>,
-    pub(super) info: Result<String, Refusal>,
+    pub(super) info: Result<String, CommandFailure>,
     pub(super) selected_database: i64,
 }
 
@@ -62,7 +62,8 @@ impl Server {
     pub(super) fn connect(endpoint: &Endpoint, address: Address) -> MigrationResult<Self> {
         let connection = Some(endpoint.connect(&address)?);
         let selected_database = endpoint.settings.db();
-        let mut server = Self { address, connection, info: Err(Refusal::Disconnected), selected_database };
+        let mut server =
+            Self { address, connection, info: Err(CommandFailure::Disconnected), selected_database };
         server.info = server.read_info("default")?;
         let mode = |info| info_field(info, "redis_mode").or(info_field(info, "server_mode"));
         if server.info.as_deref().is_ok_and(|info| mode(info) == Some("sentinel")) {
@@ -74,48 +75,54 @@ impl Server {
     }
 
     /// The outer error means that the server is unusable, and the inner one that it has denied `INFO`.
-    pub(super) fn read_info(&mut self, section: &str) -> MigrationResult<Result<String, Refusal>> {
+    pub(super) fn read_info(&mut self, section: &str) -> MigrationResult<Result<String, CommandFailure>> {
         match self.query_text(redis::cmd("INFO").arg(section), host::now() + REPLY_TIMEOUT) {
-            Err(Refusal::Rejected(code)) if !FATAL_CODES.contains(&code.as_str()) => {
-                Ok(Err(Refusal::Rejected(code)))
+            Err(CommandFailure::Rejected(code)) if !FATAL_CODES.contains(&code.as_str()) => {
+                Ok(Err(CommandFailure::Rejected(code)))
             }
-            Err(refusal) => Err(MigrationError::Unavailable(format!("{}: INFO {refusal}", self.address))),
+            Err(failure) => Err(MigrationError::Unavailable(format!("{}: INFO {failure}", self.address))),
             text => Ok(text),
         }
     }
 
-    pub(super) fn command_stats(&mut self, deadline: Instant) -> Result<String, Refusal> {
+    pub(super) fn command_stats(&mut self, deadline: Instant) -> Result<String, CommandFailure> {
         let stats = self.query_text(redis::cmd("INFO").arg("commandstats"), deadline)?;
         // The first `INFO` would be in the statistics if the server had any.
-        if stats.contains("cmdstat_") { Ok(stats) } else { Err(Refusal::UnexpectedReply) }
+        if stats.contains("cmdstat_") { Ok(stats) } else { Err(CommandFailure::UnexpectedReply) }
     }
 
-    fn query_text(&mut self, command: &Cmd, deadline: Instant) -> Result<String, Refusal> {
+    fn query_text(&mut self, command: &Cmd, deadline: Instant) -> Result<String, CommandFailure> {
         match self.query(command, deadline)? {
             Value::BulkString(text) => Ok(String::from_utf8_lossy(&text).into_owned()),
-            reply => Err(Refusal::of(&reply)),
+            reply => Err(CommandFailure::of(&reply)),
         }
     }
 
-    pub(super) fn query(&mut self, command: &Cmd, deadline: Instant) -> Result<Value, Refusal> {
-        self.exchange(std::slice::from_ref(command), deadline)?.pop().ok_or(Refusal::UnexpectedReply)
+    pub(super) fn query(&mut self, command: &Cmd, deadline: Instant) -> Result<Value, CommandFailure> {
+        self.exchange(std::slice::from_ref(command), deadline)?.pop().ok_or(CommandFailure::UnexpectedReply)
     }
 
     /// Sends a pipeline, and returns its replies, including errors.
-    pub(super) fn exchange(&mut self, commands: &[Cmd], deadline: Instant) -> Result<Vec<Value>, Refusal> {
+    pub(super) fn exchange(
+        &mut self,
+        commands: &[Cmd],
+        deadline: Instant,
+    ) -> Result<Vec<Value>, CommandFailure> {
         let time_left =
             || Some(deadline.saturating_duration_since(host::now())).filter(|left| !left.is_zero());
-        let timeout = time_left().ok_or(Refusal::TimedOut)?;
-        let mut connection = self.connection.take().ok_or(Refusal::Disconnected)?;
+        let timeout = time_left().ok_or(CommandFailure::TimedOut)?;
+        let mut connection = self.connection.take().ok_or(CommandFailure::Disconnected)?;
         let failed = |error: redis::RedisError| {
-            if error.is_timeout() { Refusal::TimedOut } else { Refusal::Disconnected }
+            if error.is_timeout() { CommandFailure::TimedOut } else { CommandFailure::Disconnected }
         };
         let packed: Vec<u8> = commands.iter().flat_map(Cmd::get_packed_command).collect();
         connection.set_write_timeout(Some(timeout)).map_err(failed)?;
         connection.send_packed_command(&packed).map_err(failed)?;
         let mut replies = Vec::with_capacity(commands.len());
         for _ in commands {
-            connection.set_read_timeout(Some(time_left().ok_or(Refusal::TimedOut)?)).map_err(failed)?;
+            connection
+                .set_read_timeout(Some(time_left().ok_or(CommandFailure::TimedOut)?))
+                .map_err(failed)?;
             replies.push(connection.recv_response().map_err(failed)?);
         }
         self.connection = Some(connection);
@@ -139,17 +146,17 @@ pub(super) fn find_servers(
         }
         return vec![entry_point];
     }
-    let nodes = entry_point
-        .query_text(redis::cmd("CLUSTER").arg("NODES"), deadline)
-        .and_then(|text| parse_cluster_nodes(&text, &entry_point.address).ok_or(Refusal::UnexpectedReply));
+    let nodes = entry_point.query_text(redis::cmd("CLUSTER").arg("NODES"), deadline).and_then(|text| {
+        parse_cluster_nodes(&text, &entry_point.address).ok_or(CommandFailure::UnexpectedReply)
+    });
     if is_cluster.is_some() || nodes.is_ok() {
         report.add_finding(describe_cluster_mode());
     }
     let masters: Vec<_> = match nodes {
         Ok(nodes) => nodes.into_iter().filter(|node| node.may_have_keys).collect(),
-        Err(refusal) => {
+        Err(failure) => {
             if is_cluster.is_some() {
-                report.add_failure(format!("The cluster's other masters: CLUSTER NODES {refusal}."));
+                report.add_failure(format!("The cluster's other masters: CLUSTER NODES {failure}."));
             }
             return vec![entry_point];
         }
