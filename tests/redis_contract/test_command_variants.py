@@ -56,8 +56,9 @@ def test_scan_by_type(clients, options):
 
 
 @pytest.mark.parametrize("call", ["'get', KEYS[1]", "'set', KEYS[1], 1", "'getdel', KEYS[1]", "'publish', 'news', 1"])
-def test_read_only_scripts(clients, call):
-    script = f"return redis.call({call})"
+@pytest.mark.parametrize("shebang", ["", "#!lua\n"])
+def test_read_only_scripts(clients, call, shebang):
+    script = f"{shebang}return redis.call({call})"
     by_text = ["EVAL_RO", script, 1, "string"]
     by_hash = ["EVALSHA_RO", hashlib.sha1(script.encode()).hexdigest(), 1, "string"]
     commands = [by_hash, by_text, by_hash, ["MULTI"], ["APPEND", "string", "!"], by_text, ["EXEC"], ["GET", "string"]]

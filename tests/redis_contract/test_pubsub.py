@@ -43,6 +43,13 @@ def test_counts_cover_the_region_as_with_redis(region, control_port, stack):
     assert run_counting_commands(stack, [node.redis_port for node in region]) == expected
 
 
+def test_help_names_every_subcommand(region):
+    with region[0].connect() as client:
+        subcommands = [line.split()[1].rstrip(":") for line in client("PUBSUB", "HELP")]
+        assert len(subcommands) == 5
+        assert not any(isinstance(client("PUBSUB", name), Error) for name in subcommands)
+
+
 def test_closed_connection_is_no_longer_counted(region):
     with region[0].connect() as client:
         with region[1].connect() as subscriber:

@@ -155,6 +155,7 @@ def log_in_with_index(client, user):
     """Returns a session whose content names ada, and the reply to adding it to `user`'s index."""
     key = new_key()
     client("HMSET", key, "creationTime", 1, "lastAccessedTime", 2, TIMEOUT, 1_800, *LOGIN)
+    client("EXPIRE", key, 2_100)
     client("SET", key.replace("sessions:", "sessions:expires:"), "", "EX", 1_800)
     return key, client("SADD", f"spring:session:index:{PRINCIPAL_INDEX}:{user}", key.rpartition(":")[2])
 
@@ -168,6 +169,20 @@ def test_saving_or_renaming_a_session_keeps_the_user_of_its_index(cluster):
             client.pipeline([["HMSET", key, *LOGIN], ["RENAME", key, new_id], ["HMSET", new_id, *LOGIN]]) == ["OK"] * 3
         )
         assert cluster.cli("principal", "logout", "ida", "--namespace=redis").startswith("1 session ended")
+
+
+@pytest.mark.parametrize("policy", [[], ["--refuse"]], ids=["evict", "refuse"])
+def test_session_limit_ignores_a_username_that_the_index_corrects(binaries, stack, tmp_path, policy):
+    cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=3)).start()
+    client = stack.enter_context(cluster.nodes[1].connect())
+    cluster.cli("policy", "set", "redis", "--sessions-max=1", *policy, "--consistency=all")
+    logins = [log_in_with_index(client, user) for user in ("ada", "1", "2", "3", "4")]
+    assert [(client("HEXISTS", key, LOGIN[0]), reply) for key, reply in logins] == [(1, 1)] * len(logins)
+    # A site that has switched to the default repository still has the index. The next request records the user.
+    key = new_key()
+    cluster.cli("policy", "set", "redis", "--sessions-max=0", "--consistency=all")
+    client.pipeline([["HMSET", key, TIMEOUT, 1_800, *LOGIN], ["HMSET", key, "lastAccessedTime", 3]])
+    assert cluster.cli("principal", "logout", "ada", "--namespace=redis").startswith("2 sessions ended")
 
 
 def test_index_with_a_configured_user_or_a_rejected_login(binaries, stack, tmp_path):

@@ -175,6 +175,20 @@ def test_exit_codes_of_failed_connections(binaries, start):
     assert "URL must be" in check_as_text(binaries, "https://cache", status=2)
 
 
+def test_what_the_check_cannot_verify_is_a_notice(binaries, start):
+    site, url = start()
+    context = json.dumps({"authentication": {"principal": {"@class": "com.example.Customer", "username": "Countess"}}})
+    site.add_spring_sessions("spring:session", 3, is_indexed=False, context=context)
+    site.add_spring_sessions("indexed", 3, is_indexed=True, context=context)
+    site.send(("RANDOMKEY",), ("OBJECT", "IDLETIME", "missing"))
+    findings = {it["cause"]: it for it in check(binaries, url)["findings"]}
+    assert {cause: it.get("prefix") for cause, it in findings.items()} == {
+        "user_inferred": "spring:session:sessions:",
+        "unsupported_commands": None,
+    }
+    assert findings["unsupported_commands"]["problem"].endswith("OBJECT, RANDOMKEY")
+
+
 def test_an_ambiguous_user_is_reported(binaries, start):
     site, url = start()
     principal = {"@class": "com.example.Customer", "username": "Countess", "email": "lovelace@example.com"}

@@ -173,3 +173,21 @@ def test_the_rules_of_the_target_apply_to_redis(binaries, cluster, stack):
     report = check(binaries, url, "--to", url_of(cluster.nodes[0]))
     assert verdicts(report) == dict.fromkeys(["configured:", "login:"], ("final", "readable"))
     assert "not a Sojourn node" in check(binaries, url, "--to", url, status=1)["not_examined"][0]
+
+
+def test_five_nodes_report_and_publish_while_another_region_is_down(binaries, stack, tmp_path):
+    cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=5, us=1)).start()
+    cluster.node_in("us").kill()
+    first, *others = (stack.enter_context(node.connect()) for node in cluster.nodes[:5])
+    Site(first).add_homemade_sessions("login:", 60, loggedIn=True)
+    for client in others:
+        assert client("RPUSH", "queues:default", "job").text.startswith("UNSUPPORTED")
+        client("SUBSCRIBE", "news")
+    assert first.pipeline([["PUBSUB", "NUMSUB", "news"], ["PUBLISH", "news", "a"]]) == [[b"news", 4], 4]
+    assert [client.read()[2] for client in others] == [b"a"] * 4
+    assert len(first("SENTINEL", "SENTINELS", "mymaster")) == 4
+    report = check(binaries, url_of(cluster.nodes[0]), status=1)
+    assert set(problems(report)) == {("unsupported_commands", None), ("logout_not_final", "login:")}
+    assert report["unsupported_commands"] == {"rpush": 4}
+    assert ["other nodes (1)" in it for it in report["not_examined"]] == [True]
+    wait_for_warning(cluster, "RPUSH", "eu-2, eu-3, eu-4, eu-5")

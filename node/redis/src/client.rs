@@ -291,6 +291,7 @@ impl ClientContext {
                 Ok(())
             }
         };
+        let mut indexed_logins = Vec::new();
         let mut drawn = None;
         let mut nonce = || {
             *drawn.get_or_insert_with(|| self.server_state.env.rng.with(|rng| rng.random_range(0..=u64::MAX)))
@@ -314,6 +315,7 @@ impl ClientContext {
                         // before the commit.
                         check_open()?;
                         decision = transaction.plan_writes_to_commit(&mut planner, &mut nonce)?;
+                        indexed_logins = transaction.indexed_logins();
                         Ok(Some(outcome))
                     },
                 ),
@@ -327,7 +329,7 @@ impl ClientContext {
             self.server_state.key_service.execute_transaction(permit, names, access, wait, decide).await;
         // Spring has already stored such a login, which would otherwise stay valid without a user.
         if outcome.as_ref().is_err_and(|failure| failure.reason() == Reason::TooManySessions) {
-            self.server_state.unfinished_logouts.add_rejected_logins(self, permit, &effects.indexed_logins);
+            self.server_state.unfinished_logouts.add_rejected_logins(self, permit, &indexed_logins);
         }
         outcome?;
         self.apply_commit_effects(effects);

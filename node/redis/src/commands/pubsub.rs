@@ -22,6 +22,13 @@ use crate::protocol::Reply;
 /// The commands that a RESP2 client may send while it is subscribed, in addition to `PING` and the
 /// subscription commands.
 const COMMANDS_ALLOWED_WHILE_SUBSCRIBED: [&str; 3] = ["quit", "reset", "hello"];
+const PUBSUB_HELP: [&str; 5] = [
+    "PUBSUB CHANNELS [pattern]: lists the channels that have subscribers in this region",
+    "PUBSUB NUMSUB [channel ...]: counts the subscribers of each channel",
+    "PUBSUB NUMPAT: counts the subscribed patterns",
+    "PUBSUB SHARDCHANNELS [pattern]: like CHANNELS, for shard channels",
+    "PUBSUB SHARDNUMSUB [channel ...]: like NUMSUB, for shard channels",
+];
 
 impl Connection {
     /// Runs `command` if it subscribes or unsubscribes. While a RESP2 connection is subscribed, this method
@@ -171,6 +178,8 @@ impl ClientContext {
             ("NUMPAT", []) => {
                 Ok(count_to_reply(self.server_state.pubsub_broker.count_patterns(self.namespace())))
             }
+            ("HELP", []) => Ok(Reply::Array(PUBSUB_HELP.map(Reply::simple_string).into())),
+            ("HELP", _) => wrong_arity_error("pubsub|help"),
             ("NUMPAT", _) => wrong_arity_error("pubsub|numpat"),
             ("NUMSUB", names) => Ok(self.count_subscribers(ChannelKind::Plain, names)),
             ("SHARDNUMSUB", names) => Ok(self.count_subscribers(ChannelKind::Shard, names)),

@@ -192,6 +192,13 @@ impl<'a> TransactionRunner<'a> {
         };
         let text = if is_hash { scripts.get(args[1]) } else { Some(Bytes::copy_from_slice(args[1])) };
         let Some(text) = text else { return Ok(unknown()) };
+        // A script with a shebang may write unless it has the flag `no-writes`, which the syntax check rejects.
+        if command.is_read_only_script() && text.starts_with(b"#!") && script::check_syntax(&text).is_ok() {
+            scripts.insert(&text);
+            return Ok(Reply::Error(
+                "ERR Can not execute a script with write flag using *_ro command.".to_owned(),
+            ));
+        }
         let script = ScriptInvocation { source: &text, keys: names, arguments };
         self.script_command_count += 1;
         let mut call =

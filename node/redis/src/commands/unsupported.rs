@@ -1,6 +1,6 @@
 //! Recognizes the data commands and options that Sojourn lacks, so that they fail visibly.
 //!
-//! They get an error code of their own, because phpredis turns `ERR` into a return value of `false`, which Laravel's
+//! They get a separate error code, because phpredis turns `ERR` into a return value of `false`, which Laravel's
 //! queue ignores. Many libraries catch every error, so the node also counts and logs them.
 
 use super::arguments::escape_for_error_message;

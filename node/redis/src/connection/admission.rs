@@ -106,7 +106,7 @@ impl Connection {
             return Lane::Existing;
         }
         match read_user(&rules.prefixes, name, &KeyContent::String(value.into())) {
-            StoredUser::Named(_) | StoredUser::Ambiguous => Lane::Login,
+            StoredUser::Named(_) | StoredUser::Inferred(_) | StoredUser::Ambiguous => Lane::Login,
             StoredUser::Anonymous | StoredUser::Unreadable => Lane::Anonymous,
         }
     }

@@ -9,9 +9,9 @@ use sojourn_model::internal::redis_login::claim_to_method;
 
 use super::content::KeyContent;
 use super::principal::{OidcClaims, read_oidc_claims};
+use super::spring::SECURITY_CONTEXT_FIELD;
 use super::user::read_user_at;
 
-const SECURITY_CONTEXT_FIELD: &[u8] = b"sessionAttr:SPRING_SECURITY_CONTEXT";
 /// The session fields in which an application can store the claims itself.
 const CLAIM_FIELDS: [&str; 3] = ["oidc_iss", "oidc_sub", "oidc_sid"];
 

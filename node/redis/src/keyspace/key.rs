@@ -81,6 +81,8 @@ pub(super) struct PendingKeyChanges {
     pub(super) is_indexed: bool,
     /// The user of that index, unless a rule says where the user is.
     pub(super) indexed_user: Option<String>,
+    /// Whether the content may name the wrong user, and Spring will name the right one in its index.
+    pub(super) awaits_index: bool,
     /// The login of the key that `RENAME` has moved here, whose user the content may not show.
     pub(super) login_before_rename: Option<Box<AuthState>>,
     /// Whether the content marks a session as logged out, so that no logout rule discards it.

@@ -8,6 +8,7 @@ use sojourn_service::coordinator::check_principal;
 
 use super::content::KeyContent;
 use super::key::KeyInTransaction;
+use super::principal::StoredUser;
 use super::user::read_user;
 use crate::rules::KeyPrefixRules;
 
@@ -21,8 +22,8 @@ pub(super) fn find_late_login(
     content: &KeyContent<'_>,
     written_user: Option<&str>,
 ) -> Option<AuthState> {
-    // Its content still names the user who has logged out.
-    if key.stored_state.is_logged_out_spring_session {
+    // The content still names the user who has logged out, or may name the wrong one.
+    if key.stored_state.is_logged_out_spring_session || key.pending_changes.awaits_index {
         return None;
     }
     let recorded_user = key.stored_state.principal;
@@ -33,7 +34,11 @@ pub(super) fn find_late_login(
                 .filter(|stored_user| stored_user == user)?
         }
         None if recorded_user.is_empty() && may_name_user(rules, key, content) => {
-            read_user(rules, key.name, content).into_principal()?
+            match read_user(rules, key.name, content) {
+                // Spring's reactive repository sets the TTL before it writes the index. Every request writes a field.
+                StoredUser::Inferred(_) if !key.pending_changes.is_content_written => return None,
+                user => user.into_principal()?,
+            }
         }
         _ => return None,
     };

@@ -30,7 +30,8 @@ pub(super) fn login_for_update(
         return Some(login);
     }
     let recorded_user = key.stored_state.principal;
-    let user = find_written_user(rules, key, content, false);
+    let user = find_written_user(rules, key, content, false)
+        .filter(|user| user.is_empty() || !sojourn_model::injected_bug!(LastUserOutlastsLogin));
     let login = find_late_login(rules, key, content, user.as_deref())
         .or_else(|| build_login(key, user.filter(|it| it != recorded_user)?))
         // Spring updates its index after each change of user.
@@ -136,7 +137,7 @@ fn find_written_user(
     is_new_generation: bool,
 ) -> Option<String> {
     let changes = &key.pending_changes;
-    if !changes.is_content_written && !is_new_generation {
+    if !changes.is_content_written && !is_new_generation || changes.awaits_index {
         return None;
     }
     if spring::is_final_logout(rules, key.name, content) {

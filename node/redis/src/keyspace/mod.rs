@@ -258,6 +258,7 @@ impl<'r> Transaction<'r> {
         planner: &mut WritePlanner<'_>,
         nonce: &mut dyn FnMut() -> u64,
     ) -> CommandResult<CommandHandlerOutcome> {
+        self.postpone_inferred_logins(&planner.key_rules.prefixes);
         self.attribute_indexed_sessions(&planner.key_rules.prefixes);
         let mut placements = BTreeMap::new();
         if self.accessed_only_loaded_keys() {
@@ -286,7 +287,7 @@ impl<'r> Transaction<'r> {
         let key = self.keys.first_mut()?;
         if self.extras.as_ref().is_none_or(|it| it.shards.is_complete())
             && !needs_placement(key)
-            && !principal_index::writes_index(key)
+            && !principal_index::may_need_other_keys(key)
         {
             return planner.plan_key_write(key);
         }

@@ -57,20 +57,12 @@ pub(crate) struct CommitEffects {
     pub(crate) deleted_keys: Vec<Bytes>,
     /// The names of the keys whose TTL was set, with their expiry times in milliseconds since the Unix epoch.
     pub(crate) expiring_keys: Vec<(Bytes, u64)>,
-    /// The sessions that get their user from Spring's index. They matter only if the commit is rejected.
-    pub(crate) indexed_logins: Vec<Bytes>,
 }
 
 impl CommitEffects {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        let Self {
-            rules_that_discarded_writes,
-            abandoned_expirations,
-            deleted_keys,
-            expiring_keys,
-            indexed_logins: _,
-        } = self;
+        let Self { rules_that_discarded_writes, abandoned_expirations, deleted_keys, expiring_keys } = self;
         rules_that_discarded_writes.is_empty()
             && *abandoned_expirations == 0
             && deleted_keys.is_empty()
@@ -140,11 +132,6 @@ impl WritePlanner<'_> {
             }
             // The transaction deleted the key and then wrote it. Discard the write, but keep the delete.
             key.content = None;
-        }
-        let is_new_user =
-            key.pending_changes.indexed_user.as_ref().is_some_and(|it| it != key.stored_state.principal);
-        if is_new_user && !key.pending_changes.is_imported {
-            self.commit_effects.indexed_logins.push(Bytes::copy_from_slice(key.name));
         }
         if self.collects_keyspace_events {
             let name = || Bytes::copy_from_slice(key.name);

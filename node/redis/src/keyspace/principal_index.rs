@@ -11,7 +11,8 @@ use sojourn_model::internal::redis_login::INDEXED_METHOD;
 use sojourn_model::session::AuthState;
 
 use super::principal::{StoredUser, read_user_from_value};
-use super::{KeyContent, KeyInTransaction, Transaction};
+use super::spring::SECURITY_CONTEXT_FIELD;
+use super::{KeyContent, KeyInTransaction, Transaction, read_user};
 use crate::rules::{KeyPrefixRules, SessionLibrary};
 
 /// What separates Spring's namespace from the user in the name of an index, in the servlet and the reactive repository.
@@ -53,8 +54,20 @@ pub(super) fn session_id_in(member: &[u8]) -> Vec<u8> {
     }
 }
 
+/// Returns whether a write to `key` may need the session that an index lists, or the index of a session's user.
 #[inline]
-pub(super) fn writes_index(key: &KeyInTransaction<'_>) -> bool {
+pub(super) fn may_need_other_keys(key: &KeyInTransaction<'_>) -> bool {
+    writes_index(key) || writes_security_context(key)
+}
+
+#[inline]
+fn writes_security_context(key: &KeyInTransaction<'_>) -> bool {
+    matches!(key.content(), Some(KeyContent::Hash(_)))
+        && key.pending_changes.changed_fields_or_members.contains(SECURITY_CONTEXT_FIELD)
+}
+
+#[inline]
+fn writes_index(key: &KeyInTransaction<'_>) -> bool {
     key.pending_changes.is_content_written
         && matches!(key.content(), Some(KeyContent::Set(_)))
         && is_principal_index(key.name)
@@ -77,7 +90,36 @@ fn find_indexed_sessions(index: &KeyInTransaction<'_>) -> Option<Vec<IndexedSess
     Some(added.map(to_session).collect())
 }
 
+/// If the transaction logs an inferred user in to `session`, returns the names that this user's index can have.
+fn find_indexes_of_inferred_user(
+    rules: &KeyPrefixRules,
+    session: &KeyInTransaction<'_>,
+) -> Option<[Bytes; 2]> {
+    // No index write follows an imported session, and none overrides a rule.
+    if !writes_security_context(session)
+        || session.pending_changes.is_imported
+        || rules.has_configured_user_paths(session.name)
+        || has_indexed_login(session)
+    {
+        return None;
+    }
+    let StoredUser::Inferred(user) = read_user(rules, session.name, session.content()?) else { return None };
+    let namespace = &session.name[..memmem::rfind(session.name, SESSIONS_INFIX)?];
+    (user != session.stored_state.principal).then(|| index_names(namespace, &user))
+}
+
 impl Transaction<'_> {
+    /// Leaves a login to the index write that follows it, if its inferred user has an index. The name could belong to
+    /// somebody else, whose session a limit would evict. Without such an index, either the repository keeps none, or
+    /// nobody has that name. The indexes become keys of this transaction.
+    pub(super) fn postpone_inferred_logins(&mut self, rules: &KeyPrefixRules) {
+        for position in 0..self.keys.len() {
+            let Some(names) = find_indexes_of_inferred_user(rules, &self.keys[position]) else { continue };
+            let indexes = names.iter().filter(|name| self.key_mut(name).exists());
+            self.keys[position].pending_changes.awaits_index = indexes.count() > 0;
+        }
+    }
+
     /// Logs the user of each written index in to the sessions that it gains. They become keys of this transaction.
     pub(super) fn attribute_indexed_sessions(&mut self, rules: &KeyPrefixRules) {
         let indexes = self.keys.iter().filter(|key| writes_index(key));
@@ -93,8 +135,19 @@ impl Transaction<'_> {
             key.pending_changes.is_indexed =
                 user.is_some() || !key.stored_state.storage_flags.stores_key_name;
             key.pending_changes.is_imported |= is_imported && user.is_some();
-            key.pending_changes.indexed_user = user;
+            key.pending_changes.indexed_user =
+                user.filter(|_| !sojourn_model::injected_bug!(IndexNamesNoUser));
         }
+    }
+
+    /// Returns the names of the sessions to which [`Self::attribute_indexed_sessions`] has logged a new user in.
+    pub(crate) fn indexed_logins(&self) -> Vec<Bytes> {
+        let is_login = |key: &&KeyInTransaction<'_>| {
+            let changes = &key.pending_changes;
+            !changes.is_imported
+                && changes.indexed_user.as_ref().is_some_and(|user| user != key.stored_state.principal)
+        };
+        self.keys.iter().filter(is_login).map(|key| Bytes::copy_from_slice(key.name)).collect()
     }
 }
 

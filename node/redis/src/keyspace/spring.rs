@@ -11,6 +11,7 @@ use sojourn_model::session::RedisKeyGeneration;
 use super::{Encoding, HashFields, KeyContent, KeyInTransaction};
 use crate::rules::KeyPrefixRules;
 
+pub(super) const SECURITY_CONTEXT_FIELD: &[u8] = b"sessionAttr:SPRING_SECURITY_CONTEXT";
 const TIMEOUT_FIELD: &[u8] = b"maxInactiveInterval";
 const METADATA_FIELDS: [&[u8]; 3] = [b"creationTime", b"lastAccessedTime", TIMEOUT_FIELD];
 /// `Integer.valueOf(0)` in Java serialization.

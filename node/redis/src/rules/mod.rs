@@ -65,9 +65,7 @@ impl KeyPrefixRules {
 
     /// Returns the rule that decides whether the key can be written with `content` after a delete.
     pub(crate) fn logout_rule(&self, name: &[u8], content: &KeyContent<'_>) -> WriteAfterDeleteRule {
-        self.configured_logout_rule(name)
-            .or_else(|| SessionLibrary::recognize(name, content).map(SessionLibrary::logout_rule))
-            .unwrap_or(WriteAfterDeleteRule::Always)
+        self.resolve_logout_rule(name, || SessionLibrary::recognize(name, content))
     }
 
     /// Like [`Self::logout_rule`], for content that `INCR` or `SET NX` has written.
@@ -76,9 +74,16 @@ impl KeyPrefixRules {
         name: &[u8],
         content: &KeyContent<'_>,
     ) -> WriteAfterDeleteRule {
-        let library = || SessionLibrary::recognize_despite_counter_or_lock(name, content);
+        self.resolve_logout_rule(name, || SessionLibrary::recognize_despite_counter_or_lock(name, content))
+    }
+
+    fn resolve_logout_rule(
+        &self,
+        name: &[u8],
+        recognize: impl FnOnce() -> Option<SessionLibrary>,
+    ) -> WriteAfterDeleteRule {
         self.configured_logout_rule(name)
-            .or_else(|| library().map(SessionLibrary::logout_rule))
+            .or_else(|| recognize().map(SessionLibrary::logout_rule))
             .unwrap_or(WriteAfterDeleteRule::Always)
     }
 
@@ -111,12 +116,6 @@ impl KeyPrefixRules {
             // Each library's default format also ends with such an ID.
             None => key_format::ends_with_session_id(name),
         }
-    }
-
-    /// Returns whether the configuration has an explicit `after_delete` rule for a prefix of this key, even
-    /// if that rule is the default, `always`. The rule decides whether a deleted key can be written again.
-    pub(crate) fn has_configured_after_delete_rule(&self, name: &[u8]) -> bool {
-        self.after_delete_rule_by_prefix.get(name).is_some()
     }
 
     /// Returns whether the key's JSON object is stored member by member, so that concurrent changes to

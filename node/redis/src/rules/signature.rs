@@ -88,7 +88,7 @@ fn find_in_gob(name: &[u8], value: &[u8]) -> Option<SessionLibrary> {
     {
         return Some(SessionLibrary::GoScs);
     }
-    // Fiber adds no prefix, and no field of its own.
+    // Fiber adds neither a prefix nor a field.
     (is_uuid(name) || name.len() == 43 && ends_with_id(name, 43, is_base64url))
         .then_some(SessionLibrary::Fiber)
 }

@@ -214,8 +214,8 @@ fn configured_logout_rule_overrides_builtin_detection() {
     assert_eq!(rules.logout_rule(name.as_bytes(), &string(CIPHERTEXT)), Always);
     assert_eq!(rules.logout_rule(name.as_bytes(), &string(EXPRESS_SESSION_JSON)), Always);
     assert_eq!(rules.logout_rule(b"s:1", &hash(&["field"])), Never);
-    assert!(rules.has_configured_after_delete_rule(name.as_bytes()));
-    assert!(!rules.has_configured_after_delete_rule(b"cart:1"));
+    assert!(rules.configured_logout_rule(name.as_bytes()).is_some());
+    assert!(rules.configured_logout_rule(b"cart:1").is_none());
 }
 
 #[test]

@@ -149,7 +149,7 @@ impl ClientContext {
         }
         if missing_node_count > 0 {
             report.add_failure(format!(
-                "The traffic of {missing_node_count} other nodes, which are unreachable, have no Redis port or are being \
+                "The traffic of other nodes ({missing_node_count}) that are unreachable, have no Redis port or are being \
                  upgraded. `sojourn doctor` asks each node."
             ));
         }

@@ -155,7 +155,7 @@ impl FamilyAssessment<'_> {
     }
 
     fn find_unstorable_keys(&self) -> Option<UsageFinding> {
-        // The library has a finding of its own.
+        // The library has a separate finding.
         if self.compatibility() == Compatibility::MustStayInRedis {
             return None;
         }
@@ -187,7 +187,8 @@ impl FamilyAssessment<'_> {
             let remedy = "If the application clears them, keep the cache in Redis, or store the names.";
             // The rule would store session IDs too.
             if self.prefix().is_empty() || self.neighbors().iter().any(|kind| kind.may_be_session()) {
-                let remedy = "If the application clears them, keep the cache in Redis, or give it a prefix of its own.";
+                let remedy =
+                    "If the application clears them, keep the cache in Redis, or give it a separate prefix.";
                 return self.finding(severity, Cause::KeyListing, problem, remedy);
             }
             self.with_rule(self.finding(severity, Cause::KeyListing, problem, remedy), &[("listed", "true")])
@@ -232,7 +233,7 @@ impl FamilyAssessment<'_> {
         self.has_session_evidence() || self.counts.distinct_keys.at_least() >= SESSION_LIKE_KEYS_MIN
     }
 
-    /// `never` loses writes to other keys, and a user alone does not tell a login from a cart or a chat.
+    /// `never` loses writes to other keys, and a user does not distinguish a login from a cart or a chat.
     fn are_login_sessions(&self) -> bool {
         let prefix = self.prefix();
         let has_logins = self.has(Property::LoginMarker) && suggests_sessions(&prefix);
@@ -295,7 +296,7 @@ impl FamilyAssessment<'_> {
         } else if !self.has_own_prefix() {
             let dismissal = if can_be_dismissed { " Otherwise, set the rule `always`." } else { "" };
             describe(&format!(
-                "If they are sessions, give them a prefix of their own, because a rule would cover other keys too.{dismissal}"
+                "If they are sessions, give them a separate prefix, because a rule would cover other keys too.{dismissal}"
             ))
         } else if self.are_login_sessions() {
             let remedy = "If they are sessions, and your library generates a new ID after a logout, add this rule. \
@@ -325,6 +326,14 @@ impl FamilyAssessment<'_> {
         paths.filter(|path| seen.insert(*path)).map(|path| ("principal", path)).collect()
     }
 
+    fn find_inferred_users(&self) -> Option<UsageFinding> {
+        let problem = "have a custom user class, whose `username` field Sojourn takes for the user";
+        let remedy = "If `getUsername()` returns something else, use Spring's indexed repository, or set the path to \
+                      the user. Otherwise, logouts and session limits apply to the wrong name.";
+        (self.has(Property::UserInferred) && !self.has_spring_index())
+            .then(|| self.finding(Notice, Cause::UserInferred, problem, remedy))
+    }
+
     fn find_unknown_users(&self) -> Option<UsageFinding> {
         let verdict = self.user_verdict();
         let (cause, problem) = match verdict {
@@ -343,7 +352,8 @@ impl FamilyAssessment<'_> {
                 Cause::UserUnreadable,
                 "name no user in the sample, so a global logout would end none of them",
             ),
-            UserVerdict::Readable | UserVerdict::Indexed => return None,
+            UserVerdict::Readable => return self.find_inferred_users(),
+            UserVerdict::Indexed => return None,
         };
         if self.has(Property::ExplicitUserPath) && !self.has(Property::HasUserPath) {
             return None;
@@ -368,7 +378,7 @@ impl FamilyAssessment<'_> {
         if !self.has_own_prefix() {
             let hint = path.map(|path| format!(", which may be {path},")).unwrap_or_default();
             return Some(describe(&format!(
-                "{index} the path to the user{hint} once these sessions have a prefix of their own. A rule for this \
+                "{index} the path to the user{hint} once these sessions have a separate prefix. A rule for this \
                  one would cover other keys, which a global logout could then delete or miss."
             )));
         }

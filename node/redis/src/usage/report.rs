@@ -144,6 +144,8 @@ pub enum Cause {
     UserUnreadable,
     /// A global logout misses sessions, because several fields could be their user.
     UserAmbiguous,
+    /// Sojourn takes the user from a field of the application's own class, and cannot verify that choice.
+    UserInferred,
 }
 
 /// A problem or a notice. Its texts have no counts, so that `doctor` can group equal findings of several nodes.

@@ -62,7 +62,11 @@ pub(super) fn infer(principal: Value<'_>) -> StoredUser {
         Node::Text(text) => **text == *name.as_bytes(),
         _ => value.to_name().as_ref() == Some(&name),
     };
-    if usernames.iter().chain(&rivals).all(is_name) { StoredUser::Named(name) } else { StoredUser::Ambiguous }
+    if usernames.iter().chain(&rivals).all(is_name) {
+        StoredUser::Inferred(name)
+    } else {
+        StoredUser::Ambiguous
+    }
 }
 
 enum FieldKind {

@@ -31,7 +31,7 @@ pub(super) struct NodeId(usize);
 pub(super) type Entries = Vec<(NodeId, NodeId)>;
 
 pub(super) enum Node<'a> {
-    /// Null or `false`, which applications store in place of a user who has logged out.
+    /// Null or `false`, which applications store instead of a user who has logged out.
     Null,
     /// A string, or an ID such as a UUID in its usual notation.
     Text(Cow<'a, [u8]>),

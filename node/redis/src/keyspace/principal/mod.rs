@@ -42,6 +42,8 @@ pub(crate) enum StoredUser {
     Unreadable,
     /// Somebody is logged in, and several fields could be their name.
     Ambiguous,
+    /// The only likely name in an application's own Spring principal. Its `getUsername()` may still return another.
+    Inferred(String),
     Named(String),
 }
 
@@ -50,7 +52,7 @@ impl StoredUser {
     pub(super) fn first_named(results: impl IntoIterator<Item = Self>) -> Self {
         let mut unnamed = Self::Anonymous;
         for result in results {
-            if matches!(result, Self::Named(_)) {
+            if matches!(result, Self::Named(_) | Self::Inferred(_)) {
                 return result;
             }
             unnamed = unnamed.max(result);
@@ -61,7 +63,7 @@ impl StoredUser {
     /// Returns the user's name, which is empty if nobody is logged in, or `None` if it is unknown.
     pub(super) fn into_principal(self) -> Option<String> {
         match self {
-            Self::Named(name) => Some(name),
+            Self::Named(name) | Self::Inferred(name) => Some(name),
             Self::Anonymous => Some(String::new()),
             Self::Unreadable | Self::Ambiguous => None,
         }

@@ -30,7 +30,9 @@ pub(super) fn read_user(authentication: Value<'_>, fields: &[String]) -> StoredU
     }
     match principal.map_or(StoredUser::Unreadable, name_principal) {
         // The application's own token class may return either.
-        StoredUser::Named(user) if stored_name.is_some_and(|name| name.to_name().as_ref() != Some(&user)) => {
+        StoredUser::Named(user) | StoredUser::Inferred(user)
+            if stored_name.is_some_and(|name| name.to_name().as_ref() != Some(&user)) =>
+        {
             StoredUser::Ambiguous
         }
         user => user,

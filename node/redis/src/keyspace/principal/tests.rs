@@ -104,7 +104,7 @@ fn extract_user((key, attribute): SessionLocation, value: &[u8]) -> String {
         StoredUser::Anonymous => String::new(),
         StoredUser::Unreadable => UNREADABLE.to_owned(),
         StoredUser::Ambiguous => AMBIGUOUS.to_owned(),
-        StoredUser::Named(name) => name,
+        StoredUser::Named(name) | StoredUser::Inferred(name) => name,
     }
 }
 

@@ -11,7 +11,6 @@ use super::user_search::{find_paths_in_use, has_login_marker, search_user};
 use super::vocabulary::{suggests_other_use, suggests_sessions};
 use super::{Family, KeyKind};
 use crate::keyspace::{KeyContent, StoredUser, is_expiry_trigger, is_principal_index, read_user};
-
 use crate::rules::{KeyPrefixRules, SessionLibrary, is_cached_session};
 
 /// A key that was sampled in Redis, or that a client wrote.
@@ -41,7 +40,7 @@ pub(crate) fn classify(
     counts.set(Property::Examined, true);
     counts.set(Property::Created, key.is_created);
     counts.set(Property::Protected, is_protected);
-    counts.set(Property::ExplicitRule, rules.has_configured_after_delete_rule(name));
+    counts.set(Property::ExplicitRule, rules.configured_logout_rule(name).is_some());
     counts.set(Property::Listed, rules.should_store_key_name(name));
     counts.set(Property::TooLarge, is_storable_type && key.content.is_none());
     counts.set(Property::UnsupportedType, !is_storable_type);
@@ -109,13 +108,14 @@ fn count_user(
     counts: &mut FamilyCounts,
 ) -> Option<String> {
     counts.set(Property::HasUserPath, !rules.user_paths(name, content).is_empty());
-    counts.set(Property::ExplicitUserPath, rules.user_paths_by_prefix.get(name).is_some());
+    counts.set(Property::ExplicitUserPath, rules.has_configured_user_paths(name));
     let is_logged_in = has_login_marker(content);
     counts.set(Property::LoginMarker, is_logged_in);
     let user = read_user(rules, name, content);
     counts.user_paths_in_use.extend(find_paths_in_use(rules, (name, content), &user));
+    counts.set(Property::UserInferred, matches!(user, StoredUser::Inferred(_)));
     let property = match user {
-        StoredUser::Named(user) => {
+        StoredUser::Named(user) | StoredUser::Inferred(user) => {
             counts.set(Property::UserNamed, true);
             return Some(user);
         }

@@ -41,6 +41,8 @@ pub(crate) enum Property {
     /// The operator has set `principal`.
     ExplicitUserPath,
     UserNamed,
+    /// The name is a field of the application's own class, which may call its user something else.
+    UserInferred,
     UserAnonymous,
     UserAmbiguous,
     UserUnreadable,

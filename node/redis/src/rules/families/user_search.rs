@@ -52,7 +52,7 @@ pub(super) fn find_paths_in_use(
     let mut paths = rules.user_paths(name, content).iter().map(format).enumerate();
     match user {
         _ if rules.has_configured_user_paths(name) => paths.collect(),
-        StoredUser::Named(_) => Vec::from_iter(
+        StoredUser::Named(_) | StoredUser::Inferred(_) => Vec::from_iter(
             paths.find(|(_, path)| read_user(&rules_with_path(path.clone()), name, content) == *user),
         ),
         _ => Vec::new(),
