@@ -2,7 +2,7 @@
 //!
 //! A name consists of fields between colons, and a field of tokens between separators. The last token is always
 //! dropped. A word that is not in the vocabulary may be an application's name or a user's, which only a comparison
-//! with other keys can show that, so it is kept separate until [`super::disclosure`] decides.
+//! with other keys can show, so it is kept separate until [`super::disclosure`] decides.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
