@@ -320,14 +320,15 @@ class Cluster:
             print(f"-- {log.name}", *log.read_text().splitlines()[-12:], sep="\n")
 
 
-def judge(soak: subprocess.Popen[str]) -> bool:
-    """Sends the users home: whether they noticed nothing and lost nothing."""
+def judge(soak: subprocess.Popen[str], expected_error: str | None = None) -> bool:
+    """Stops the load. Returns whether no write was lost, and no request failed except with `expected_error`."""
     soak.send_signal(signal.SIGTERM)
     told, _ = soak.communicate(timeout=5 * PATIENCE_S)
     report = json.loads(told)
     print(json.dumps(report, indent=2))
     faults = [count for found in report["regions"].values() for count in found.values()]
-    return not report["failed"] and bool(report["regions"]) and not any(faults)
+    errors = [error for error in report["failed"] if not (expected_error and error.startswith(expected_error))]
+    return not errors and bool(report["regions"]) and not any(faults)
 
 
 def enter() -> None:
