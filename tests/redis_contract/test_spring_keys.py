@@ -179,10 +179,12 @@ def test_session_limit_ignores_a_username_that_the_index_corrects(binaries, stac
     logins = [log_in_with_index(client, user) for user in ("ada", "1", "2", "3", "4")]
     assert [(client("HEXISTS", key, LOGIN[0]), reply) for key, reply in logins] == [(1, 1)] * len(logins)
     # A site that has switched to the default repository still has the index. The next request records the user.
-    key = new_key()
     cluster.cli("policy", "set", "redis", "--sessions-max=0", "--consistency=all")
-    client.pipeline([["HMSET", key, TIMEOUT, 1_800, *LOGIN], ["HMSET", key, "lastAccessedTime", 3]])
-    assert cluster.cli("principal", "logout", "ada", "--namespace=redis").startswith("2 sessions ended")
+    created, reused = new_key(), new_key()
+    client("HMSET", reused, TIMEOUT, 1_800, LOGIN[0], LOGIN[1].replace(b"ada", b"bob"))
+    for key in (created, reused):
+        client.pipeline([["HMSET", key, TIMEOUT, 1_800, *LOGIN], ["HMSET", key, "lastAccessedTime", 3]])
+    assert cluster.cli("principal", "logout", "ada", "--namespace=redis").startswith("3 sessions ended")
 
 
 def test_index_with_a_configured_user_or_a_rejected_login(binaries, stack, tmp_path):

@@ -22,8 +22,8 @@ pub(super) fn find_late_login(
     content: &KeyContent<'_>,
     written_user: Option<&str>,
 ) -> Option<AuthState> {
-    // The content still names the user who has logged out, or may name the wrong one.
-    if key.stored_state.is_logged_out_spring_session || key.pending_changes.awaits_index {
+    // Its content still names the user who has logged out.
+    if key.stored_state.is_logged_out_spring_session {
         return None;
     }
     let recorded_user = key.stored_state.principal;

@@ -137,10 +137,11 @@ fn find_written_user(
     is_new_generation: bool,
 ) -> Option<String> {
     let changes = &key.pending_changes;
-    if !changes.is_content_written && !is_new_generation || changes.awaits_index {
+    if !changes.is_content_written && !is_new_generation {
         return None;
     }
-    if spring::is_final_logout(rules, key.name, content) {
+    // The previous user has left, even if the next one is not known yet.
+    if changes.awaits_index || spring::is_final_logout(rules, key.name, content) {
         return Some(String::new());
     }
     let paths = rules.user_paths(key.name, content);
