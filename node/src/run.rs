@@ -428,13 +428,14 @@ impl RunningNode {
         }
         engine.start_workers();
         engine.start_purging(config.engine.log_age_ms_max)?;
-        let replication = Replication::start(
+        let replication = Replication::start_with_http_url(
             engine.clone(),
             membership.clone(),
             peer_channels.clone(),
             Arc::new(membership_handle.clone()),
             config.replication.released.clone(),
             env.clone(),
+            config.advertised_http_url(),
         );
         let readiness = Arc::new(Readiness::default());
         let stream_shutdown = StreamShutdown::default();

@@ -15,6 +15,9 @@ const NAME_SYNTAX: &str = "1 to 64 characters from [a-z0-9_.-]";
 section! {
     /// Every key of `[http]`.
     HttpSettings extends HttpConfig {
+        /// The URL at which clients reach this node's port, or `none`. Default: empty, which derives it from `listen`
+        /// and `node.advertise`.
+        advertise: String = String::new(),
         /// The endpoints at which gateways check session cookies. The released `gateways` stays empty.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         gateway: Vec<GatewaySettings> = Vec::new(),

@@ -11,6 +11,7 @@ mod audit;
 mod compat;
 mod engine;
 mod http;
+mod http_url;
 #[doc(hidden)]
 pub mod internal;
 mod node;

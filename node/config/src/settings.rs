@@ -110,6 +110,7 @@ impl Settings {
         ConfigError::check_range("audit.file_bytes_max", self.audit.file_bytes_max, 1 << 20, 1 << 40)?;
         ConfigError::check_range("audit.files_max", self.audit.files_max, 1, AUDIT_FILE_COUNT_UPPER_BOUND)?;
         self.http.validate()?;
+        self.validate_http_advertise()?;
         self.redis.validate()?;
         self.telemetry.validate()
     }

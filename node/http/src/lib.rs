@@ -9,6 +9,7 @@
 //! | `pacing`, `request` | Count each request against a memory budget as soon as it arrives. |
 //! | `router` | Authenticates each request and chooses its handler. |
 //! | `grpc`, `connect` | Serve the session, directory and token services. |
+//! | `routing` | Tells clients which nodes store each partition. |
 //! | `gateway` | Checks session cookies for nginx, Envoy and Traefik. |
 //! | `oidc` | Accepts logout tokens from OpenID Connect providers. |
 //! | `response` | Builds responses, including JSON errors. |
@@ -27,6 +28,7 @@ mod pacing;
 mod request;
 mod response;
 mod router;
+mod routing;
 mod server;
 
 pub use compat::HttpServerDependencies;

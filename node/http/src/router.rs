@@ -39,6 +39,9 @@ impl HttpServer {
         if !request.method().is_safe() && is_from_another_site(request.headers()) {
             return response::unsupported(StatusCode::FORBIDDEN, "cross-site requests are not allowed");
         }
+        if let Some(rejection) = self.reject_if_misdirected(request.headers()) {
+            return rejection;
+        }
         let provider = oidc_provider_name(path);
         match (request.method(), path, provider) {
             (&Method::GET | &Method::HEAD, "/openapi.json", _) => {
@@ -47,6 +50,8 @@ impl HttpServer {
             (&Method::GET | &Method::HEAD, "/.well-known/jwks.json", _) => {
                 response::ok("application/jwk-set+json", self.operations.jwks_json().into())
             }
+            (&Method::GET, "/routes", _) => self.handle_routes(connection, request.headers()),
+            (&Method::GET, "/routes/node", _) => self.handle_node_check(),
             (&Method::POST, _, Some(name)) => self.handle_backchannel_logout(connection, name, request).await,
             (&Method::POST, ..) if is_grpc(request.headers()) => self.handle_grpc(connection, request).await,
             (&Method::POST, ..) => self.handle_connect(connection, request).await,

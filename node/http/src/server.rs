@@ -1,7 +1,7 @@
 //! Sets up the HTTP port, and accepts its connections.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -105,6 +105,7 @@ pub struct HttpServerInputs<'a> {
 pub struct HttpServer {
     pub(crate) routes: Routes,
     pub(crate) request_service: Arc<SessionRequestService>,
+    pub(crate) cached_node_id: OnceLock<String>,
     pub(crate) operations: Arc<HttpOperations>,
     pub(crate) schema: Schema,
     pub(crate) openapi_json: Bytes,
@@ -146,6 +147,7 @@ impl HttpServer {
             routes: parts.grpc_api.http_port_routes().prepare(),
             operations,
             request_service: parts.grpc_api.request_service().clone(),
+            cached_node_id: OnceLock::new(),
             openapi_json: schema.openapi_json().into(),
             schema,
             gateways: config

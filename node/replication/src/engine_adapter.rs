@@ -41,6 +41,21 @@ impl Replication {
         config: ReplicationConfig,
         env: Environment,
     ) -> Arc<Self> {
+        Self::start_with_http_url(engine, membership, channels, reports, config, env, None)
+    }
+
+    /// Unstable. Like [`Self::start`], and tells each peer the URL of this node's HTTP port.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn start_with_http_url(
+        engine: Arc<Engine>,
+        membership: MembershipWatch,
+        channels: Arc<dyn PeerChannels>,
+        reports: Arc<dyn MembershipReporter>,
+        config: ReplicationConfig,
+        env: Environment,
+        http_url: Option<String>,
+    ) -> Arc<Self> {
         engine.allow_tombstone_collection_until(0);
         let replication = Self::start_with_storage(
             (engine.clone(), Some(engine.clone())),
@@ -49,6 +64,7 @@ impl Replication {
             reports,
             config,
             env,
+            http_url.unwrap_or_default(),
         );
         let context = &replication.context;
         if engine.is_rebuilding() {

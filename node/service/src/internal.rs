@@ -3,6 +3,7 @@
 pub use crate::access::cluster_rules::RedisRule;
 pub use crate::access::methods::Method;
 pub use crate::service::access_rules::AccessRuleService;
+pub use crate::service::client_routes::ClientRoutes;
 pub use crate::service::export::RecordExportService;
 pub use crate::service::feed::ChangeFeedService;
 pub use crate::service::id_options::IdOptions;

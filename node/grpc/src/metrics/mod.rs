@@ -84,6 +84,11 @@ impl Metrics {
             "Corrupt records that were discarded because no replica had them",
             count_to_f64(self.handler.replication.unrecoverable_record_count()),
         );
+        page.add_counter(
+            "sojourn_forwarded_requests",
+            "gRPC and HTTP session requests that this node has sent on to another node",
+            count_to_f64(self.handler.replication.forwarded_request_count()),
+        );
         page.add_counter("sojourn_carry_overs_abandoned", "Redis keys and writes that were dropped because another region concurrently rewrote or recreated the key", count_to_f64(self.handler.coordinator.engine.abandoned_carry_over_count()));
     }
 

@@ -52,10 +52,12 @@ impl HttpServer {
             return response::unsupported(StatusCode::UNSUPPORTED_MEDIA_TYPE, message);
         };
         let call = self.call_unary_method(connection, &client, method, codec, request);
-        match self.run_until_key_revoked(&client, call).await {
+        let mut response = match self.run_until_key_revoked(&client, call).await {
             Ok(message) => response::ok(codec.media_type(), message.into()),
             Err(failure) => response::connect_error(failure),
-        }
+        };
+        self.announce_routes(&mut response);
+        response
     }
 
     async fn call_unary_method(

@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::ReplicationContext;
-use super::hello::{PeerRejection, check_hello, supported_data_format};
+use super::hello::{PeerRejection, check_hello, describe_peer};
 use super::link::LinkCloseReason;
 use crate::core::{Event, NEIGHBOR_TIMEOUT, Topology};
 
@@ -152,7 +152,7 @@ impl ReplicationContext {
         // The channel has already checked that the server's certificate has this name and region.
         let identity = PeerIdentity::Node { name: node.name.clone(), region: node.region.clone() };
         let membership = self.membership.borrow().clone();
-        pending_link.peer_data_format = supported_data_format(first.as_ref());
+        pending_link.peer = describe_peer(first.as_ref());
         match check_hello(&membership, self.local_origin.replica, first, &identity) {
             Ok(peer) if peer.replica == node.replica => self.run_link(peer, pending_link, inbound).await,
             Ok(_) => Status::from(PeerRejection::Certificate(node.replica)).into(),

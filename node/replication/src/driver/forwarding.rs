@@ -75,6 +75,7 @@ impl Replication {
     pub async fn forward(&self, to: ReplicaId, call: Call, timeout: Duration) -> Result<Reply, ForwardError> {
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         let traceparent = traces::current_traceparent().map_or_else(String::new, |trace| trace.to_string());
+        self.context.forwarded_request_count.fetch_add(1, Ordering::Relaxed);
         // The stream assigns the real request ID.
         let call = PipelineCall { id: 0, timeout_ms, call: Some(call), traceparent };
         let ForwardedReply { reply, is_peer_congested } =
@@ -86,6 +87,13 @@ impl Replication {
             self.context.forwarding_congested_until_us.store(until_us, Ordering::Relaxed);
         }
         Ok(reply)
+    }
+
+    /// Unstable. Returns how often [`Self::forward`] has been called.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn forwarded_request_count(&self) -> u64 {
+        self.context.forwarded_request_count.load(Ordering::Relaxed)
     }
 
     /// Returns whether a node to which this one forwards requests has just reported congestion. `now` is the

@@ -99,6 +99,10 @@ pub fn build_caller_identity(membership: &Membership, me: Origin) -> pb::Caller 
 /// Builds the `Hello` frame, which each side sends first on a new link.
 #[must_use]
 pub fn build_hello_frame(membership: &Membership, me: Origin) -> pb::Frame {
+    build_hello_frame_with_url(membership, me, String::new())
+}
+
+pub(super) fn build_hello_frame_with_url(membership: &Membership, me: Origin, http_url: String) -> pb::Frame {
     let key = membership.keys.get(&me.replica);
     let hello = pb::Hello {
         caller: Some(build_caller_identity(membership, me)),
@@ -113,6 +117,7 @@ pub fn build_hello_frame(membership: &Membership, me: Origin) -> pb::Frame {
         supports_in_sync_sets: true,
         supports_redis_commands: true,
         data_format: sojourn_storage::store::keys::DISK_FORMAT_VERSION,
+        http_url,
     };
     pb::Frame { kind: Some(pb::frame::Kind::Hello(hello)), traces: Vec::new() }
 }
@@ -150,11 +155,20 @@ pub fn authenticate_calling_node(
     Ok(Origin { replica, incarnation: caller.incarnation })
 }
 
-/// Returns the newest data format that a peer supports, according to its `Hello` frame.
-pub(super) fn supported_data_format(first: Option<&pb::Frame>) -> u32 {
+/// What a peer reports about itself in its `Hello` frame.
+#[derive(Default)]
+pub(super) struct PeerDescription {
+    /// The newest data format that it supports.
+    pub(super) data_format: u32,
+    pub(super) http_url: String,
+}
+
+pub(super) fn describe_peer(first: Option<&pb::Frame>) -> PeerDescription {
     match first.and_then(|frame| frame.kind.as_ref()) {
-        Some(pb::frame::Kind::Hello(hello)) => hello.data_format,
-        _ => 0,
+        Some(pb::frame::Kind::Hello(hello)) => {
+            PeerDescription { data_format: hello.data_format, http_url: hello.http_url.clone() }
+        }
+        _ => PeerDescription::default(),
     }
 }
 

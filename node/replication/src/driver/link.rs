@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-use super::hello::build_hello_frame;
+use super::hello::{PeerDescription, build_hello_frame_with_url};
 use super::outgoing::{LinkWriter, PeerSendQueueItem, outgoing_frames};
 use super::{LinkIdentity, OpenLink, ReplicationContext, wire};
 use crate::batch::{self, BatchCodecParams};
@@ -42,7 +42,7 @@ pub(super) enum LinkCloseReason {
 /// A replication link whose handshake is still in progress. It has an outgoing stream, but the replication
 /// core does not know it yet.
 pub(super) struct PendingLink {
-    pub(super) peer_data_format: u32,
+    pub(super) peer: PeerDescription,
     peer_reads_plain_batches: Arc<AtomicBool>,
     dialer: ReplicaId,
     outgoing_sender: mpsc::Sender<PeerSendQueueItem>,
@@ -75,11 +75,11 @@ impl ReplicationContext {
             sent_byte_counters: self.sent_byte_counters.clone(),
             is_cross_region,
         };
-        let first = build_hello_frame(&membership, self.local_origin);
+        let first = build_hello_frame_with_url(&membership, self.local_origin, self.http_url.clone());
         let frames = outgoing_frames(first, queue, writer, close_token.clone());
         (
             PendingLink {
-                peer_data_format: 0,
+                peer: PeerDescription::default(),
                 peer_reads_plain_batches,
                 dialer,
                 outgoing_sender,
@@ -98,7 +98,7 @@ impl ReplicationContext {
     ) -> LinkCloseReason {
         let closed = pending_link.close_token.clone();
         let required_format = self.required_data_format.load(Ordering::Acquire);
-        if pending_link.peer_data_format < required_format {
+        if pending_link.peer.data_format < required_format {
             sojourn_base::error!(
                 peer = %peer.replica,
                 "rejected a node that cannot read data format {required_format}; upgrade it as docs/operate/upgrades.md describes"
@@ -142,9 +142,9 @@ impl ReplicationContext {
     /// Registers a new connection to `peer`, and notifies the replication state machine. Returns the new
     /// link's ID, or `None` if an existing link to the peer takes precedence.
     fn register_link(self: &Arc<Self>, peer: Origin, pending_link: PendingLink) -> Option<u64> {
-        let PendingLink { peer_data_format, peer_reads_plain_batches, dialer, outgoing_sender, close_token } =
+        let PendingLink { peer: description, peer_reads_plain_batches, dialer, outgoing_sender, close_token } =
             pending_link;
-        peer_reads_plain_batches.store(peer_data_format > PREVIOUS_DATA_FORMAT, Ordering::Relaxed);
+        peer_reads_plain_batches.store(description.data_format > PREVIOUS_DATA_FORMAT, Ordering::Relaxed);
         let identity = LinkIdentity { peer, dialer };
         // The core must see concurrent links in the order in which they replace each other. The state lock
         // cannot ensure that, because it is released before the events are handled.
@@ -160,7 +160,8 @@ impl ReplicationContext {
             let link = OpenLink {
                 id,
                 identity,
-                peer_data_format,
+                peer_data_format: description.data_format,
+                peer_http_url: description.http_url,
                 outgoing_sender,
                 close_token,
                 sent_usage: pb::ResourceUsage::default(),

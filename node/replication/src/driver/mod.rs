@@ -12,6 +12,7 @@ mod effects;
 mod fetching;
 mod forwarding;
 mod hello;
+mod http_urls;
 mod in_sync_control;
 mod in_sync_storage;
 mod incoming;
@@ -94,6 +95,8 @@ pub struct Replication {
 pub(crate) struct ReplicationContext {
     is_full: AtomicBool,
     pub(crate) local_origin: Origin,
+    /// The URL that this node advertises for its HTTP port, or an empty string.
+    http_url: String,
     pub(crate) local_replica: Arc<dyn Replica>,
     pub(crate) membership: MembershipWatch,
     pub(crate) config: ReplicationConfig,
@@ -103,6 +106,7 @@ pub(crate) struct ReplicationContext {
     /// the peers are known to have.
     pub(crate) peer_progress_notifier: Notify,
     forwarded_request_streams: RequestStreams<ForwardRpc>,
+    forwarded_request_count: AtomicU64,
     /// The monotonic time at which the peers' last report of congestion expires, in microseconds.
     forwarding_congested_until_us: AtomicU64,
     write_claim_streams: RequestStreams<WriteClaimRpc>,
@@ -155,6 +159,7 @@ struct OpenLink {
     id: u64,
     identity: LinkIdentity,
     peer_data_format: u32,
+    peer_http_url: String,
     sent_usage: pb::ResourceUsage,
     received_usage: pb::ResourceUsage,
     outgoing_sender: mpsc::Sender<PeerSendQueueItem>,
@@ -186,6 +191,7 @@ impl Replication {
             sync_and_link_loss_reporter,
             config,
             env,
+            String::new(),
         )
     }
 
@@ -197,6 +203,7 @@ impl Replication {
         sync_and_link_loss_reporter: Arc<dyn MembershipReporter>,
         config: ReplicationConfig,
         env: Environment,
+        http_url: String,
     ) -> Arc<Self> {
         let local_origin = local_replica.origin();
         let (commits, commit_state) = Commits::open(local_origin.replica, engine);
@@ -227,6 +234,7 @@ impl Replication {
             commands: CommandForwarding::new(local_origin.incarnation, config.forward_bytes_max),
             commits,
             local_origin,
+            http_url,
             local_replica,
             membership,
             config,
@@ -234,6 +242,7 @@ impl Replication {
             confirmation_tracker: ConfirmationTracker::default(),
             peer_progress_notifier: Notify::new(),
             forwarded_request_streams: RequestStreams::default(),
+            forwarded_request_count: AtomicU64::new(0),
             forwarding_congested_until_us: AtomicU64::new(0),
             write_claim_streams: RequestStreams::default(),
             redis_key_request_streams: RequestStreams::default(),

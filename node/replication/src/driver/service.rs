@@ -121,7 +121,7 @@ impl ReplicationService for ReplicationRpcHandler {
         let shared = self.context.clone();
         let mut inbound = request.into_inner();
         let first = shared.with_connect_timeout(inbound.message()).await?;
-        let data_format = hello::supported_data_format(first.as_ref());
+        let description = hello::describe_peer(first.as_ref());
         let peer = check_hello(&shared.membership(), shared.local_origin.replica, first, &identity)
             .inspect_err(|refusal| match refusal {
                 // The membership module logs this mismatch once. A warning here would repeat on every retry.
@@ -136,7 +136,7 @@ impl ReplicationService for ReplicationRpcHandler {
             })?;
         shared.record_dial_from(peer.replica);
         let (mut pending_link, frames) = shared.new_pending_link(peer.replica, peer.replica);
-        pending_link.peer_data_format = data_format;
+        pending_link.peer = description;
         let task_shared = shared.clone();
         shared.spawn("replication.link", async move {
             task_shared.run_link(peer, pending_link, inbound).await;

@@ -12,6 +12,7 @@
 pub(crate) mod access_rules;
 mod audit;
 mod batch;
+pub(crate) mod client_routes;
 mod create;
 mod dispatch;
 pub(crate) mod export;
