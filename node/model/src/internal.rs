@@ -21,6 +21,22 @@ pub mod last_backup {
     pub use crate::directory::last_backup::*;
 }
 
+pub mod list_shard {
+    pub use crate::directory::list_shard::*;
+}
+
+pub mod scan_progress {
+    pub use crate::directory::scan_progress::*;
+}
+
+pub mod vacancy {
+    pub use crate::directory::vacancy::*;
+}
+
+pub mod early_collection {
+    pub use crate::session::early_collection::{RETENTION_AFTER_LAPSE_MS, date_key_creation};
+}
+
 pub mod login_history {
     pub use crate::directory::login_history::*;
 }

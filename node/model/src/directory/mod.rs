@@ -1,7 +1,7 @@
 //! Principals and policies: the state that applies to more than one session.
 //!
-//! Each is stored as a record in the global partition, which every node has. These records have the same
-//! structure as sessions, so the same code merges, logs and repairs them.
+//! Logouts and policies are records in the global partition, which every node has. Session lists are stored with their
+//! sessions. All have the structure of sessions, so the same code merges, logs and repairs them.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
@@ -14,6 +14,7 @@ pub mod ends;
 pub mod entry;
 pub(crate) mod erasure;
 pub(crate) mod last_backup;
+pub(crate) mod list_shard;
 pub(crate) mod login_history;
 pub mod period;
 pub mod policy;
@@ -21,8 +22,10 @@ pub mod principal;
 #[doc(hidden)]
 pub mod provider_index;
 pub mod provider_logout;
+pub(crate) mod scan_progress;
 #[cfg(test)]
 mod testing;
+pub(crate) mod vacancy;
 
 pub use ends::{EndedSessions, sessions_ended_by_write};
 pub use entry::SessionListEntry;

@@ -151,9 +151,13 @@ pub fn carry_over(copy: Session, successor: &Session) -> CarryOver {
         // Logouts select sessions by their creation time, so an older login could escape one.
         return CarryOver::OtherUser;
     };
+    let is_shortened = body.is_marked_as_shortened() || !copy.birth.redis_key_generation.is_dated();
     let floor = body.sets.remove(RESERVED_SET).and_then(|mut members| members.remove_entry(FLOOR_MEMBER));
     if let Some((member, floor)) = floor {
         body.reserved_set_mut().insert(member, floor);
+    }
+    if is_shortened && successor.birth.redis_key_generation.is_dated() {
+        body.mark_as_shortened();
     }
     body.set_owner(owner);
     // Only a complete state may change the owner, or contain other nodes' counter shares.

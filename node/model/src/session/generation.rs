@@ -20,6 +20,11 @@ use super::retention::RETENTION_AFTER_LAST_USE_MS;
 const GC_HORIZON_GRANULARITY_MS: u64 = 30 * DAY_MS;
 const GC_HORIZON_GRANULARITY_HLC: u64 = GC_HORIZON_GRANULARITY_MS << 16;
 
+/// A *dated* generation's renewal count is at least the number of the day within its horizon, shifted by this many bits.
+const RENEWALS_PER_DAY_BITS: u32 = 14;
+/// How far the horizon is in the past, before it is rounded down.
+const GC_HORIZON_AGE_MS: u64 = RETENTION_AFTER_LAST_USE_MS - GC_HORIZON_GRANULARITY_MS;
+
 /// Distinguishes successive uses of the same Redis key name. It increases when the key is deleted or
 /// recreated, so that old content cannot merge into the new key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -70,7 +75,7 @@ impl RedisKeyGeneration {
     /// bound.
     #[must_use]
     pub fn next_for_key_creation(self, now_ms: u64) -> Self {
-        let horizon_ms = now_ms.saturating_sub(RETENTION_AFTER_LAST_USE_MS - GC_HORIZON_GRANULARITY_MS);
+        let horizon_ms = now_ms.saturating_sub(GC_HORIZON_AGE_MS);
         let major_version_hlc = timestamp_from_wall_ms(horizon_ms - horizon_ms % GC_HORIZON_GRANULARITY_MS);
         // On overflow, the renewal count carries into the epoch, so a key never runs out of generations.
         let next = if self.minor_version == u32::MAX {
@@ -79,6 +84,25 @@ impl RedisKeyGeneration {
             self.next_after_key_overwrite()
         };
         next.max(Self { major_version_hlc, minor_version: 1 })
+    }
+
+    /// Returns the lowest dated generation of a key that is created at `now_ms`. It rises every day.
+    pub(crate) fn lowest_dated(now_ms: u64) -> Self {
+        let day = now_ms.saturating_sub(GC_HORIZON_AGE_MS) % GC_HORIZON_GRANULARITY_MS / DAY_MS;
+        let minor_version = (day as u32 + 1) << RENEWALS_PER_DAY_BITS;
+        Self { minor_version, ..Self::NONE.next_for_key_creation(now_ms) }
+    }
+
+    /// Returns whether this generation is at least [`Self::lowest_dated`] of its day, and follows no delete.
+    pub(crate) fn is_dated(self) -> bool {
+        self.minor_version >> RENEWALS_PER_DAY_BITS > 0 && self.major_version_in_compact_form().is_some()
+    }
+
+    /// Returns from when [`Self::lowest_dated`] exceeds this generation, if it is dated.
+    pub(super) fn superseded_at_ms(self) -> Option<u64> {
+        let days_ms = u64::from(self.minor_version >> RENEWALS_PER_DAY_BITS) * DAY_MS;
+        let horizon_ms = (self.major_version_hlc >> 16) + days_ms.min(GC_HORIZON_GRANULARITY_MS);
+        self.is_dated().then_some(horizon_ms + GC_HORIZON_AGE_MS)
     }
 
     /// Returns whether the Redis key was deleted at some point between its `earlier` version and this
@@ -130,6 +154,19 @@ mod tests {
         ) {
             let collected = RedisKeyGeneration { minor_version: renewal, ..RedisKeyGeneration::NONE.next_after_key_delete(timestamp_from_wall_ms(ended_ms)) };
             prop_assert!(RedisKeyGeneration::NONE.next_for_key_creation(ended_ms + RETENTION_AFTER_LAST_USE_MS + later_ms) > collected);
+        }
+
+        #[test]
+        fn dated_generation_is_superseded_exactly_when_it_says(
+            created_ms in NOW_MS..NOW_MS + 400 * DAY_MS, renewals in prop_oneof![0..3_u32, 0..1_u32 << 24], later_ms in 0..99 * DAY_MS,
+        ) {
+            let mut generation = RedisKeyGeneration::lowest_dated(created_ms);
+            generation.minor_version += renewals;
+            let at_ms = generation.superseded_at_ms().unwrap();
+            prop_assert!(RedisKeyGeneration::lowest_dated(at_ms + later_ms) > generation);
+            prop_assert!(RedisKeyGeneration::lowest_dated(at_ms - 1) <= generation);
+            prop_assert!(renewals > 3 || at_ms <= created_ms + DAY_MS);
+            prop_assert_eq!(generation.next_after_key_delete(0).next_for_key_creation(created_ms).superseded_at_ms(), None);
         }
 
         #[test]

@@ -55,9 +55,13 @@ const PARTITION_PREFIX_KDF_CONTEXT: &str = "sojourn 2026-11 session locator v1";
 static PARTITIONING_HASH_KEY: LazyLock<ContextKey> =
     LazyLock::new(|| hash_derive_key_context(PARTITION_PREFIX_KDF_CONTEXT));
 
-/// The first two bytes of every key in the global partition, which stores the policies and each user's logins
-/// and logouts. No session key starts with these bytes.
+/// The first two bytes of every key in the global partition, which stores the policies and each user's
+/// logouts. No session key starts with these bytes.
 const GLOBAL_PARTITION_KEY_PREFIX: [u8; 2] = [0xff; 2];
+
+/// The last bytes of the key of a session list's shard. No session key ends with these bytes.
+const LIST_SHARD_KEY_SUFFIX: [u8; 6] = *b"\x00shard";
+const LIST_SHARD_KEY_SUFFIX_AT: usize = 16 - LIST_SHARD_KEY_SUFFIX.len();
 
 impl Key {
     /// Derives a session key from the namespace and the session ID.
@@ -75,7 +79,40 @@ impl Key {
         input.extend_from_slice(session_id);
         key[..2].copy_from_slice(&derive_partition_prefix(&input));
         key[2..].copy_from_slice(&blake3::keyed_hash(secret, &input).as_bytes()[..14]);
+        key[15] ^= u8::from(Self(key).is_list_shard());
         Self(key)
+    }
+
+    /// Returns the key of a session list's shard, which begins like `bytes`.
+    pub(crate) fn for_list_shard(mut bytes: [u8; 16]) -> Self {
+        let prefix = avoid_global_prefix([bytes[0], bytes[1]]);
+        bytes[..2].copy_from_slice(&prefix);
+        bytes[LIST_SHARD_KEY_SUFFIX_AT..].copy_from_slice(&LIST_SHARD_KEY_SUFFIX);
+        Self(bytes)
+    }
+
+    /// Unstable. Returns whether the record is a shard of a session list. It is in a session partition, but is no session.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn is_list_shard(&self) -> bool {
+        self.0[LIST_SHARD_KEY_SUFFIX_AT..] == LIST_SHARD_KEY_SUFFIX && !self.is_global()
+    }
+
+    /// Unstable. Returns whether the record is in the global partition.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn is_global(&self) -> bool {
+        self.0[..2] == GLOBAL_PARTITION_KEY_PREFIX
+    }
+
+    /// Unstable. Returns whether the record is a session or a Redis key, and not one that describes them.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn is_session(&self) -> bool {
+        !self.is_global() && !self.is_list_shard()
     }
 
     /// Derives the key of a record that every node stores, such as a policy. `parts` identify the record, and
@@ -112,7 +149,7 @@ impl Key {
     /// `count` is the number of session partitions: a power of two, at most 32,768.
     #[must_use]
     pub fn partition(&self, count: u32) -> Partition {
-        if self.0[..2] == GLOBAL_PARTITION_KEY_PREFIX {
+        if self.is_global() {
             return Partition::global(count);
         }
         let leading = u32::from(u16::from_be_bytes([self.0[0], self.0[1]]));
@@ -124,7 +161,11 @@ impl Key {
 /// Returns the first two bytes of a session key, which select its partition.
 fn derive_partition_prefix(input: &[u8]) -> [u8; 2] {
     let hash = blake3::Hasher::new_from_context_key(&PARTITIONING_HASH_KEY).update(input).finalize();
-    match [hash.as_bytes()[0], hash.as_bytes()[1]] {
+    avoid_global_prefix([hash.as_bytes()[0], hash.as_bytes()[1]])
+}
+
+fn avoid_global_prefix(prefix: [u8; 2]) -> [u8; 2] {
+    match prefix {
         // This prefix is reserved. With at most 32,768 partitions, flipping the last bit does not change the
         // partition.
         GLOBAL_PARTITION_KEY_PREFIX => [0xff, 0xfe],

@@ -46,7 +46,7 @@ pub struct SessionLimits {
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
-pub(super) const DAY_MS: u64 = 24 * HOUR_MS;
+pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
 
 impl Default for SessionLimits {
     fn default() -> Self {

@@ -11,6 +11,7 @@ pub(crate) mod carry_over;
 pub mod codec;
 pub mod counter;
 pub mod dot;
+pub(crate) mod early_collection;
 pub mod epoch;
 pub mod generation;
 #[cfg(any(test, feature = "testing"))]

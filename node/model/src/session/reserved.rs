@@ -13,7 +13,7 @@ impl LiveSessionBody {
         self.sets.get(RESERVED_SET)
     }
 
-    pub(super) fn reserved_set_mut(&mut self) -> &mut Members {
+    pub(crate) fn reserved_set_mut(&mut self) -> &mut Members {
         self.sets.entry(RESERVED_SET.into()).or_default()
     }
 

@@ -3,7 +3,8 @@
 //! Most sessions have an absolute deadline within 100 days, and their records are kept until then. An
 //! *open-ended* session lives for as long as it is used, like a Redis key. Its absolute deadline is a century
 //! away, so its record is deleted [`RETENTION_AFTER_LAST_USE_MS`] after its last touch or its revocation, but never before
-//! it expires. The storage engine keeps it longer while a replica may lack the tombstone.
+//! it expires. The storage engine keeps it longer while a replica may lack the tombstone. A session that has merely
+//! expired is usually collected much earlier, as `early_collection` explains.
 
 use super::limits::DAY_MS;
 use super::{RedisKeyGeneration, Session, SessionLimits, SessionState};
@@ -64,7 +65,9 @@ impl Session {
                 revocation.stamp.wall_ms().saturating_add(RETENTION_AFTER_LAST_USE_MS)
             }
             SessionState::Live(body) => {
-                body.last_seen_ms.saturating_add(RETENTION_AFTER_LAST_USE_MS).max(self.expires_at_ms())
+                let until_ms =
+                    body.last_seen_ms.saturating_add(RETENTION_AFTER_LAST_USE_MS).max(self.expires_at_ms());
+                self.early_collection_of_key_ms().map_or(until_ms, |early_ms| early_ms.min(until_ms))
             }
         }
     }

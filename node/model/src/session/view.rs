@@ -46,6 +46,8 @@ pub struct SessionView<'a> {
 struct ChangedIdleTimeout {
     hlc: u64,
     timeout_ms: u64,
+    /// The longest of the concurrent timeouts.
+    longest_ms: u64,
     register_offset: usize,
     has_attributes_after: bool,
 }
@@ -60,13 +62,17 @@ impl ChangedIdleTimeout {
     ) -> Result<Self, DecodeError> {
         let register_offset = decoder.reader.position();
         let mut winner = None;
+        let mut longest_ms = None;
         loop {
             let (stamp, has_more) = decoder.read_register_write_header()?;
-            winner = winner.max(decoder.read_duration_ms()?.map(|timeout_ms| (stamp, timeout_ms)));
+            let written_ms = decoder.read_duration_ms()?;
+            winner = winner.max(written_ms.map(|timeout_ms| (stamp, timeout_ms)));
+            longest_ms = longest_ms.max(written_ms);
             if !has_more {
                 let timeout_ms = winner.map_or(initial_ms, |(_, timeout_ms)| timeout_ms);
                 let hlc = winner.map_or(0, |(stamp, _)| stamp.hlc);
-                return Ok(Self { timeout_ms, hlc, register_offset, has_attributes_after });
+                let longest_ms = longest_ms.unwrap_or(initial_ms);
+                return Ok(Self { timeout_ms, longest_ms, hlc, register_offset, has_attributes_after });
             }
         }
     }
@@ -233,6 +239,10 @@ impl<'a> SessionView<'a> {
     #[must_use]
     pub fn idle_timeout_ms(&self) -> u64 {
         self.changed_idle_timeout.map_or(self.header.idle_timeout_ms, |changed| changed.timeout_ms)
+    }
+
+    pub(super) fn longest_idle_timeout_ms(&self) -> u64 {
+        self.changed_idle_timeout.as_ref().map_or(self.header.idle_timeout_ms, |changed| changed.longest_ms)
     }
 
     /// Returns when the idle timeout that is in effect was written.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use self::identity::{apply_write, bind_login_to_id};
+use crate::session::early_collection::RETENTION_AFTER_LAPSE_MS;
 use crate::session::{
     AuthState, Counter, CreationMetadata, Dot, InvalidatedIdUses, LiveSessionBody, Members,
     RedisKeyGeneration, Register, Revocation, Session, SessionFieldName, SessionIdSecretHash,
@@ -346,12 +347,18 @@ fn expire_idle_session(
     ctx: &StepContext<'_>,
 ) -> Result<StepOutput, SessionCommandError> {
     let state = state.ok_or(SessionCommandError::NotFound)?;
-    let lapsed = state.to_idle_expired(last_seen_ms, ctx.stamp);
+    let mut lapsed = state.to_idle_expired(last_seen_ms, ctx.stamp);
     let was_touched_since = state.body().is_some_and(|body| body.last_seen_ms > last_seen_ms);
     let has_expired = lapsed.expires_at_ms() <= ctx.now_ms;
     // The lapse was decided before the partition's lock was taken, so check again that it still applies.
     if state.has_ended() || !state.complete || was_touched_since || !has_expired {
         return Ok(StepOutput { state, fragment: None, reply: Reply::LapseJudged });
+    }
+    // A replica without the last touch may also lack the mark of a shortened key.
+    let has_last_touch = state.body().is_some_and(|body| body.last_seen_ms == last_seen_ms);
+    if has_last_touch && !state.may_have_live_copy_after(ctx.now_ms) {
+        let deadline_ms = &mut lapsed.birth.absolute_deadline_ms;
+        *deadline_ms = ctx.now_ms.saturating_add(RETENTION_AFTER_LAPSE_MS).min(*deadline_ms);
     }
     Ok(StepOutput { state: lapsed.clone(), fragment: Some(lapsed), reply: Reply::LapseJudged })
 }

@@ -6,6 +6,7 @@ use super::{StepContext, idle_timeout_after_touch_ms};
 use crate::command::{Changes, Command, RedisKeyAction, RedisKeyWrite, TtlChange};
 use crate::session::codec::IDLE_TIMEOUT_ATTRIBUTE;
 use crate::session::codec::patch::{EncodedRecordPatch, PatchableRecord};
+use crate::session::early_collection::LatestDeadline;
 use crate::session::retention::UNLIMITED_TIMEOUT_MS;
 use crate::session::{
     AttributeRef, AttributeRefs, LiveSessionBody, SessionIdStatus, SessionValidity, SessionView, ValueKind,
@@ -82,6 +83,9 @@ pub fn try_overwrite_attributes(
         }
         _ => return None,
     };
+    if key_timeout_ms.is_some_and(|ms| LatestDeadline::of_view(&view).is_shortened_by(ms, last_seen_ms)) {
+        return None;
+    }
     attributes.iter().try_for_each(|attribute| check_attribute_size(*attribute, ctx.limits)).ok()?;
     if attributes.iter().any(|attribute| attribute.name == IDLE_TIMEOUT_ATTRIBUTE) {
         return None;

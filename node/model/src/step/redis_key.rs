@@ -7,6 +7,7 @@ use super::{StepContext, StepOutput, build_fragment, revocation_reply};
 use crate::command::{
     NewRedisKeyProperties, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite, Reply, TtlChange,
 };
+use crate::session::early_collection::LatestDeadline;
 use crate::session::retention::UNLIMITED_TIMEOUT_MS;
 use crate::session::{
     CreationMetadata, LiveSessionBody, RedisKeyGeneration, Revocation, Session, SessionState,
@@ -62,8 +63,15 @@ fn update_existing_key(
     if state.birth.redis_key_generation != write.observed_generation || state.has_ended() || !state.complete {
         return Err(SessionCommandError::Revoked);
     }
-    let SessionState::Live(body) = &mut state.root else { return Err(SessionCommandError::Revoked) };
-    let fragment = build_key_write_fragment(body, write.ttl_change, write, ctx)?;
+    let body = state.body().ok_or(SessionCommandError::Revoked)?;
+    let mut fragment = build_key_write_fragment(body, write.ttl_change, write, ctx)?;
+    let timeout_ms = fragment.idle_timeout_ms.value().copied().unwrap_or(state.birth.idle_timeout_ms);
+    if !fragment.idle_timeout_ms.is_empty()
+        && LatestDeadline::of(&state).is_shortened_by(timeout_ms, write.now_ms)
+        && !body.is_marked_as_shortened()
+    {
+        fragment.mark_as_shortened();
+    }
     let fragment = Some(apply_write(&mut state, fragment, ctx)?);
     Ok(StepOutput { state, fragment, reply: Reply::Updated })
 }
@@ -88,6 +96,12 @@ fn create_or_replace_key(
     if redis_key_generation != RedisKeyGeneration::NONE {
         let predecessor = existing.as_ref().filter(|it| it.birth.redis_key_generation < redis_key_generation);
         body.record_predecessor(predecessor, birth.creation_cause, write.now_ms);
+        // This generation takes over the job of ending the copies of its predecessor.
+        if redis_key_generation.is_dated()
+            && predecessor.is_some_and(|it| it.may_have_live_copy_after(write.now_ms))
+        {
+            body.mark_as_shortened();
+        }
     }
     // The TTL in the creation metadata would lose to every concurrent write, even to an earlier one.
     let ttl_change = match write.ttl_change {

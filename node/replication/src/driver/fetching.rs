@@ -1,5 +1,6 @@
 //! Sends record fetch requests to other replicas.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,8 +11,8 @@ use sojourn_proto::replication::v1 as pb;
 use super::{Replication, ReplicationContext};
 use crate::Consistency;
 use crate::fetch::{
-    FetchError, FetchScope, PeerRecord, ReadQuorumNotReached, decode_fetch_response, read_from_quorum,
-    replicas_nearest_first,
+    FetchError, FetchScope, NearestRecords, PeerRecord, ReadQuorumNotReached, Source, decode_fetch_response,
+    read_from_nearest, read_from_quorum, replicas_nearest_first,
 };
 use crate::reachability::await_replica_response;
 
@@ -46,6 +47,35 @@ impl Replication {
         let partition = shared.partition_for_key(key);
         let fetch_from = |replica| shared.fetch_single_record(replica, key);
         read_from_quorum(shared.membership.clone(), me, partition, level, timeout, fetch_from).await
+    }
+
+    /// Unstable. Reads records that this node does not store, each from one replica. It prefers the in-sync replicas of
+    /// this region, which have every acknowledged Redis write.
+    #[doc(hidden)]
+    pub async fn fetch_from_nearest_replicas(&self, keys: Vec<Key>, timeout: Duration) -> NearestRecords {
+        let shared = &self.context;
+        let me = shared.local_origin.replica;
+        let membership = shared.membership();
+        let rank_of = |replica: ReplicaId| {
+            let is_silent = !shared.has_open_link(replica) || self.is_suspected_down(replica);
+            u8::from(is_silent) * 2 + u8::from(!shared.state.lock().core.in_sync().is_member(replica))
+        };
+        let ranks: BTreeMap<_, _> =
+            membership.nodes.keys().map(|replica| (*replica, rank_of(*replica))).collect();
+        let sources_of = |key: Key| {
+            let replicas = replicas_nearest_first(&membership, me, shared.partition_for_key(key));
+            let ranked = replicas.into_iter().filter(|replica| *replica != me);
+            (
+                key,
+                ranked.filter_map(|replica| Some(Source { rank: *ranks.get(&replica)?, replica })).collect(),
+            )
+        };
+        let fetch = |replica, keys: Vec<Key>| async move {
+            let response = async { shared.fetch_from_replica(replica, &keys, FetchScope::State).await.ok() };
+            Some(await_replica_response(shared.has_open_link(replica), response).await?.1)
+        };
+        let hedge_delay = |replica| self.failure_suspicion_timeout(replica);
+        read_from_nearest(keys.into_iter().map(sources_of).collect(), timeout, hedge_delay, fetch).await
     }
 
     /// Fetches a record from every other replica of its partition, in all regions. The result is `None` for

@@ -1,5 +1,6 @@
 //! Fetches individual records from other replicas, and serves such requests from peers.
 
+mod nearest;
 mod order;
 mod partial_records;
 mod quorum_read;
@@ -11,6 +12,8 @@ use sojourn_proto::replication::v1 as pb;
 use sojourn_storage::engine::WritesInPeerRecords;
 use tonic::Status;
 
+pub use nearest::NearestRecords;
+pub(crate) use nearest::{Source, read_from_nearest};
 pub use order::{group_keys_by_partition, replicas_nearest_first};
 pub(crate) use partial_records::discard_unrecoverable_records;
 pub use partial_records::{RECORDS_REPAIRED_PER_FETCH_MAX, repair_lost_or_incomplete_records};

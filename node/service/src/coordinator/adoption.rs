@@ -213,6 +213,7 @@ impl RequestCoordinator {
             Some(login) if awaits_all && !login.principal.is_empty() => {
                 self.wait_until_listed_everywhere(
                     PrincipalName { namespace, principal: &login.principal },
+                    target.key,
                     deadline,
                 )
                 .await
@@ -221,18 +222,23 @@ impl RequestCoordinator {
         }
     }
 
-    /// A logout finds a double click's second session only through its own node's list.
+    /// A logout finds a double click's second session only through the list that its node reads.
     async fn wait_until_listed_everywhere(
         &self,
         name: PrincipalName<'_>,
+        session_key: Key,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let (key, _) = self.list_of(name).current_record_key_and_expiry_ms(self.engine.trusted_wall_ms()?);
-        let Some(list) = self.engine.read(key).await? else { return Ok(()) };
-        let wait = deadline.remaining_wait_time(&*self.env.clock);
-        self.poll_until_replicated(key, &list, Consistency::All, wait)
-            .await
-            .map_err(|it| consistency_not_reached_error(&it.reached, &it.missing, None))
+        let list = self.list_of(name);
+        let (global_key, _) = list.current_record_key_and_expiry_ms(self.engine.trusted_wall_ms()?);
+        for key in [self.shard_key(list, session_key), global_key] {
+            let Some(record) = self.engine.read(key).await? else { continue };
+            let wait = deadline.remaining_wait_time(&*self.env.clock);
+            self.poll_until_replicated(key, &record, Consistency::All, wait)
+                .await
+                .map_err(|it| consistency_not_reached_error(&it.reached, &it.missing, None))?;
+        }
+        Ok(())
     }
 
     async fn list_adopted_session(

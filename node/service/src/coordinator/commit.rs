@@ -150,7 +150,7 @@ impl RequestCoordinator {
     ) -> Result<CommittedWrite, Failure> {
         let PendingCommit { target_session, command, options, causal_token } = commit;
         self.counters.add_served_write();
-        let is_session_record = target_session.partition != self.policy_and_principal_partition();
+        let is_session_record = target_session.key.is_session();
         let committed = match self.engine.execute(target_session.key, command.clone(), &options).await {
             Err(EngineError::Refused(SessionCommandError::Partial)) => {
                 self.fetch_rest_of_incomplete_record(target_session, deadline).await;

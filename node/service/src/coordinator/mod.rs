@@ -163,6 +163,7 @@ pub struct RequestCoordinator {
     pub partition_count: u32,
     principals_and_policies: PrincipalAndPolicyReader,
     erasures: ErasureTracker,
+    login_clock: principals::LoginClock,
     pub(crate) ended_key_listener: OnceLock<EndedKeyListener>,
     pub(crate) shutdown_token: CancellationToken,
 }
@@ -194,6 +195,7 @@ impl RequestCoordinator {
                 parts.region.clone(),
             ),
             erasures: ErasureTracker::new(&parts.key_secret),
+            login_clock: principals::LoginClock::default(),
             ended_key_listener: OnceLock::new(),
             engine: parts.engine,
             replica_client: parts.replicas,

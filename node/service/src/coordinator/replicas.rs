@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::future::join_all;
 use sojourn_model::session::{Dot, Key, Partition, VersionVector};
 use sojourn_replication::{
-    AckShortfall, Consistency, PeerRecord, ReadQuorumNotReached, Replication, ReplicationStatusByRegion,
+    AckShortfall, Consistency, NearestRecords, PeerRecord, ReadQuorumNotReached, Replication,
+    ReplicationStatusByRegion,
 };
 
 /// The replication operations that the coordinator needs. The simulator provides its own implementation.
@@ -28,6 +30,18 @@ pub trait ReplicaClient: Send + Sync + 'static {
         level: Consistency,
         timeout: Duration,
     ) -> Result<Vec<PeerRecord>, ReadQuorumNotReached>;
+
+    /// Unstable. Fetches records that this node does not store, each from one replica.
+    #[doc(hidden)]
+    async fn fetch_nearest(&self, keys: Vec<Key>, timeout: Duration) -> NearestRecords {
+        let responses =
+            join_all(keys.iter().map(|key| self.fetch(*key, Consistency::LocalQuorum, timeout))).await;
+        let is_complete = responses.iter().all(Result::is_ok);
+        let states = keys.into_iter().zip(responses).flat_map(|(key, response)| {
+            response.into_iter().flatten().filter_map(move |record| Some((key, record.state?)))
+        });
+        NearestRecords { records: states.collect(), is_complete }
+    }
 
     /// Returns which regions are known to have all the writes in `vector`.
     fn coverage(&self, partition: Partition, vector: &VersionVector) -> ReplicationStatusByRegion;
@@ -67,6 +81,10 @@ impl ReplicaClient for Replication {
         timeout: Duration,
     ) -> Result<Vec<PeerRecord>, ReadQuorumNotReached> {
         Self::fetch_from_quorum(self, key, level, timeout).await
+    }
+
+    async fn fetch_nearest(&self, keys: Vec<Key>, timeout: Duration) -> NearestRecords {
+        Self::fetch_from_nearest_replicas(self, keys, timeout).await
     }
 
     fn coverage(&self, partition: Partition, vector: &VersionVector) -> ReplicationStatusByRegion {

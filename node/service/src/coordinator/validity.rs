@@ -218,7 +218,7 @@ impl RequestCoordinator {
         let mut view = SessionView::open(state, &self.decode_limits)?;
         // Principals and policies are not sessions, so neither a policy nor a namespace logout applies to
         // them.
-        if self.engine.partition_for_key(&key) == self.policy_and_principal_partition() {
+        if !key.is_session() {
             return Ok((view.liveness(now_ms) != SessionValidity::Live).then_some(DenialReason::Expired));
         }
         let effective = self
@@ -256,7 +256,7 @@ impl RequestCoordinator {
     ) -> Result<bool, Failure> {
         self.run_request_with_default_deadline(|progress| {
             match self.try_check_session_validity(target.key, state, now_ms, progress) {
-                Err(AttemptError::MustWait(WaitReason::SessionEviction(_))) => Ok(false),
+                Err(AttemptError::MustWait(WaitReason::SessionEviction(pending))) => Ok(!pending.is_likely()),
                 verdict => Ok(verdict?.is_none()),
             }
         })

@@ -71,7 +71,7 @@ impl SessionRequestService {
             let records = engine
                 .scan_without_cold_tombstones(partition, now_ms, None, RECORDS_SCANNED_PER_COUNT_MAX)
                 .await?;
-            for (key, state) in records {
+            for (key, state) in records.into_iter().filter(|(key, _)| key.is_session()) {
                 let target =
                     RequestedSession { key, partition, shown: SessionIdSecretHash::FOR_UNROTATED_ID };
                 live += u64::from(self.coordinator.is_live(target, &state, now_ms).await?);
@@ -149,6 +149,11 @@ impl SessionRequestService {
             let page = self.coordinator.engine.scan(partition, totals.resume_after_key, items_max).await?;
             let now_ms = self.coordinator.engine.trusted_wall_ms()?;
             for (key, state) in page.iter().filter(|(key, _)| !self.is_internal_record(*key)) {
+                let view = SessionView::open(state, &self.coordinator.decode_limits)?;
+                let namespace = view.namespace();
+                if self.coordinator.is_bookkeeping_record(*key, namespace) {
+                    continue;
+                }
                 let target =
                     RequestedSession { key: *key, partition, shown: SessionIdSecretHash::FOR_UNROTATED_ID };
                 let is_live = self.coordinator.is_live(target, state, now_ms).await?;
@@ -157,8 +162,6 @@ impl SessionRequestService {
                 } else {
                     &mut totals.expired_or_revoked_by_namespace
                 };
-                let view = SessionView::open(state, &self.coordinator.decode_limits)?;
-                let namespace = view.namespace();
                 *counts.entry(namespace.to_owned()).or_default() += 1;
                 if is_live && may_have_unknown_user(view)? {
                     *totals.without_user_by_namespace.entry(namespace.to_owned()).or_default() += 1;

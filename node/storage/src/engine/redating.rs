@@ -155,7 +155,7 @@ impl EngineShared {
         redating: Redating,
     ) -> Result<(), EngineError> {
         let mut state = self.decode_stored_session(record)?;
-        if self.is_global(key) {
+        if !key.is_session() {
             redating.redate_global_record(&mut state);
         } else {
             redating.redate_session(&mut state);

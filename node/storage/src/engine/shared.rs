@@ -72,6 +72,8 @@ pub(super) struct EngineShared {
     pub(super) serving_majority: Mutex<ServingMajority>,
     pub(super) tombstone_collection_until_ms: AtomicU64,
     pub(super) logouts_applied_until_ms: AtomicU64,
+    /// The time before which all Redis logouts have reached the renamed keys that they end.
+    pub(super) renamed_keys_ended_until_ms: AtomicU64,
     pub(super) redated_record_count: AtomicU64,
     pub(super) repair_history: Mutex<super::feeds::repairs::RepairHistory>,
     pub(super) is_upgrade_finalized: AtomicBool,

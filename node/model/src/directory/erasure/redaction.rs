@@ -1,4 +1,4 @@
-//! Drops an erased principal's name and devices from the records of the global partition.
+//! Drops an erased principal's name and devices from session lists and from the global partition.
 //!
 //! An ordinary removal is not enough, because the tombstone of a list entry contains the entry. A redaction instead
 //! raises the record's floor, as pruning does, so that every merge drops the same writes from older copies.

@@ -115,6 +115,12 @@ impl PolicyHistory {
         regions.into_iter().map(since_ms).max().unwrap_or(0)
     }
 
+    /// Returns when the session limit was last written.
+    #[must_use]
+    pub fn limit_set_at_ms(&self) -> u64 {
+        self.limit_set_at_ms
+    }
+
     /// Reorders a principal's sessions, so that those that the session limit keeps come first. If the policy rejects
     /// excess logins, those that were accepted concurrently must not displace an existing session.
     pub fn rank_for_session_limit(&self, policy: &NamespacePolicy, newest_first: &mut [SessionListEntry]) {

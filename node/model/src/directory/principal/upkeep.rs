@@ -56,6 +56,21 @@ impl Principal {
         )])
     }
 
+    /// Returns the changes that add `entries` to the session list.
+    pub fn list<'a>(entries: impl IntoIterator<Item = &'a SessionListEntry>) -> Changes {
+        build_set_changes([(
+            USER_SESSIONS_SET_NAME,
+            entries.into_iter().map(SessionListEntry::encode).collect(),
+            Vec::new(),
+        )])
+    }
+
+    /// Returns a session's latest entry, even if the session has ended.
+    #[must_use]
+    pub fn entry(&self, key: &Key) -> Option<&SessionListEntry> {
+        self.sessions_by_key.get(key)
+    }
+
     /// Returns all entries of the session list, including those of sessions that have ended.
     pub fn entries(&self) -> impl ExactSizeIterator<Item = &SessionListEntry> {
         self.sessions_by_key.values()

@@ -86,7 +86,7 @@ pub(super) fn as_change_to_session_fields_only(fragment: &Session) -> Option<&Li
     } = body;
     let has_only_entries =
         lapsed.is_none() && ids.is_empty() && replays.is_empty() && auth.is_empty() && body.floor().is_none();
-    has_only_entries.then_some(body)
+    (has_only_entries && !body.is_marked_as_shortened()).then_some(body)
 }
 
 fn map_keys_as_strs<T>(entries: &BTreeMap<SessionFieldName, T>) -> Vec<&str> {

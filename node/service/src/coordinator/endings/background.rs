@@ -2,7 +2,8 @@
 //! content is dropped.
 //!
 //! One task follows the logouts that reach this node, and finds their sessions in the lists. Another scans the
-//! partitions after a policy change, and daily for whatever a restart or a full queue made the first one miss.
+//! partitions after a policy change, and daily for whatever a restart or a full queue made the first one miss. The daily
+//! scan also removes expired sessions from their lists.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,14 +11,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sojourn_base::status::Failure;
-use sojourn_model::directory::decision::Decision;
+use sojourn_model::directory::decision::{Decision, is_session_list};
 use sojourn_model::session::retention::RETENTION_AFTER_LAST_USE_MS;
 use sojourn_model::session::{Key, Partition, Session, SessionValidity, SessionView};
 use sojourn_replication::Consistency;
 use tokio::sync::Notify;
 
 use super::Step;
-use crate::coordinator::{PrincipalName, RequestCoordinator};
+use crate::coordinator::{DenialReason, PrincipalName, RequestCoordinator};
 
 /// How long the node that accepted a logout has to write its tombstones, before the other replicas do.
 const FOLLOW_DELAY: Duration = Duration::from_millis(300);
@@ -27,6 +28,7 @@ const PAGE_PAUSE: Duration = Duration::from_millis(10);
 const RECORDS_PER_PAGE: usize = 256;
 const FIRST_SCAN_DELAY: Duration = Duration::from_secs(600);
 const SCAN_INTERVAL_MS: u64 = 24 * 3_600_000;
+const WALL_CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const SCAN_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The delay before a scan tries again to end a session, for example because a replica was unreachable.
 const SCAN_RETRY_MS: u64 = 10_000;
@@ -38,6 +40,7 @@ struct Scan {
     may_ask_all_replicas: bool,
     /// This node deletes its expired logouts after the scan, so it cannot leave their sessions to the first replica.
     applies_expired_logouts: bool,
+    tidies_lists: bool,
 }
 
 impl RequestCoordinator {
@@ -99,6 +102,9 @@ impl RequestCoordinator {
         let Some(record) = self.engine.read(key).await? else { return Ok(Vec::new()) };
         let record = Session::decode(&record.state, &self.decode_limits)?;
         self.erasures.notice(key, &record);
+        if key == self.principals_and_policies.scan_progress_key {
+            self.apply_scan_progress(&record);
+        }
         let namespace = &*record.birth.namespace;
         if key == self.principals_and_policies.policy_key(namespace) {
             if self.load_effective_policy(namespace).await?.may_end_sessions() {
@@ -106,15 +112,14 @@ impl RequestCoordinator {
             }
             self.report_policy_enforcement(namespace).await?;
         }
-        let entries = match Decision::from_record(&record) {
-            None => return self.load_sessions_of_erased_principal(&record).await,
-            Some(Decision::Session(key)) => return Ok(vec![key]),
+        match Decision::from_record(&record) {
+            None => self.load_sessions_of_erased_principal(&record).await,
+            Some(Decision::Session(key)) => Ok(vec![key]),
             Some(Decision::Principal(principal)) => {
-                self.load_listed_sessions(PrincipalName { namespace, principal: &principal }).await?
+                self.load_local_sessions(PrincipalName { namespace, principal: &principal }).await
             }
-            Some(Decision::Provider(index)) => self.load_indexed_sessions(namespace, &index).await?,
-        };
-        Ok(entries.into_iter().map(|entry| entry.key).collect())
+            Some(Decision::Provider(index)) => self.load_local_indexed_sessions(namespace, &index).await,
+        }
     }
 
     pub(super) async fn finalize_unread_session(&self, key: Key, record: &Bytes) -> Result<(), Failure> {
@@ -127,7 +132,19 @@ impl RequestCoordinator {
             self.merge_from_reachable_replicas(key, self.default_deadline()).await;
         }
         if let Some(record) = self.engine.read(key).await? {
-            self.find_denial_reason(key, &record.state, self.engine.trusted_wall_ms()?).await?;
+            let mut view = SessionView::open(&record.state, &self.decode_limits)?;
+            let denial = self.find_denial_reason(key, &record.state, self.engine.trusted_wall_ms()?).await?;
+            // The logout's node can remove the entry only if it stores this partition.
+            if denial
+                .is_some_and(|it| !matches!(it, DenialReason::Expired | DenialReason::LocalRecordIncomplete))
+                && let Some(login) = view.take_auth_state()?
+            {
+                self.unlist_ended_session(
+                    PrincipalName { namespace: view.namespace(), principal: login.principal },
+                    key,
+                )
+                .await;
+            }
         }
         tokio::time::sleep(TOMBSTONE_PAUSE).await;
         Ok(())
@@ -135,21 +152,29 @@ impl RequestCoordinator {
 
     async fn scan_repeatedly(self: Arc<Self>, scan_request: Arc<Notify>) {
         let mut delay = FIRST_SCAN_DELAY;
+        let mut tidied_at_ms = 0_u64;
         loop {
-            // Either the request or the timeout starts a scan.
-            let _ = tokio::time::timeout(delay, scan_request.notified()).await;
+            // Either the request or the delay starts a scan.
+            tokio::select! {
+                biased;
+                () = scan_request.notified() => {}
+                () = self.sleep_by_either_clock(delay) => {}
+            }
             // A namespace logout also ends the sessions that are created just after it.
             tokio::time::sleep(Duration::from_millis(self.engine.peer_clock_lead_max_ms())).await;
             let started_at = self.env.clock.monotonic();
             let started_ms = self.env.clock.wall_ms();
+            let layout_version = self.router.membership().layout.version;
             let mut has_seen_all_sessions = self.engine.may_collect_tombstones(started_ms);
             let mut scan = Scan {
                 applies_expired_logouts: has_seen_all_sessions
                     && self.engine.keeps_expired_logouts(started_ms),
+                tidies_lists: self.engine.is_upgrade_finalized()
+                    && started_ms.abs_diff(tidied_at_ms) > SCAN_INTERVAL_MS / 2,
                 next_due_ms: started_ms + SCAN_INTERVAL_MS,
                 may_ask_all_replicas: true,
             };
-            for partition in (0..self.policy_and_principal_partition().0).map(Partition) {
+            for partition in (0..=self.policy_and_principal_partition().0).map(Partition) {
                 self.wait_until_serving().await;
                 if let Err(failure) = self.scan_partition(partition, &mut scan).await {
                     sojourn_base::debug!(
@@ -160,9 +185,20 @@ impl RequestCoordinator {
                     has_seen_all_sessions = false;
                 }
             }
+            if scan.tidies_lists {
+                tidied_at_ms = started_ms;
+            }
             if has_seen_all_sessions {
                 // A record gets no more logouts in the 100 days before it expires.
                 self.engine.mark_logouts_applied_until(started_ms + RETENTION_AFTER_LAST_USE_MS);
+            }
+            // While partitions move, one could be skipped by both its old and its new first replica.
+            if has_seen_all_sessions
+                && self.engine.is_upgrade_finalized()
+                && self.router.membership().layout.newest_version() == layout_version
+                && let Err(failure) = self.report_complete_scan(started_ms).await
+            {
+                sojourn_base::debug!(reason = failure.reason().as_str(), "cannot report a complete scan");
             }
             tokio::time::sleep(SCAN_PAUSE_MIN.max(self.env.clock.monotonic().saturating_sub(started_at)))
                 .await;
@@ -172,15 +208,37 @@ impl RequestCoordinator {
         }
     }
 
+    /// Retention follows the wall clock, which also advances while a virtual machine is suspended.
+    async fn sleep_by_either_clock(&self, delay: Duration) {
+        let due_ms = self.env.clock.wall_ms().saturating_add(delay.as_millis() as u64);
+        let reach_due_time = async {
+            while self.engine.trusted_wall_ms().map_or(true, |now_ms| now_ms < due_ms) {
+                tokio::time::sleep(WALL_CLOCK_POLL_INTERVAL).await;
+            }
+        };
+        let _ = tokio::time::timeout(delay, reach_due_time).await;
+    }
+
     async fn scan_partition(&self, partition: Partition, scan: &mut Scan) -> Result<(), Failure> {
         let mut after = None;
         scan.may_ask_all_replicas = true;
+        // Every node reads the global lists, because it knows only the sessions of its own partitions.
+        let is_global = partition == self.policy_and_principal_partition();
         while let Some(rank) = self.rank_in_region(partition)
-            && (rank == 0 || scan.applies_expired_logouts)
+            && if is_global { scan.tidies_lists } else { rank == 0 || scan.applies_expired_logouts }
         {
             let page = self.engine.scan(partition, after, RECORDS_PER_PAGE).await?;
             for (key, record) in &page {
-                if rank == 0 {
+                if !key.is_session() {
+                    let is_first_replica =
+                        |key| self.rank_in_region(self.engine.partition_for_key(&key)) == Some(0);
+                    if scan.tidies_lists
+                        && is_session_list(record)
+                        && self.tidy_list(*key, record, is_first_replica).await?
+                    {
+                        tokio::time::sleep(TOMBSTONE_PAUSE).await;
+                    }
+                } else if rank == 0 {
                     self.scan_record(*key, record, scan).await?;
                 } else if self.may_predate_expired_logout(
                     &SessionView::open(record, &self.decode_limits)?,

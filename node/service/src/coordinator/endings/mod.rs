@@ -5,6 +5,7 @@
 mod background;
 mod renamed_keys;
 mod rules;
+mod scan_progress;
 mod status;
 mod tombstone;
 
@@ -116,6 +117,13 @@ pub fn is_reason_of_indirect_logout(reason: &str) -> bool {
 /// The writes that must precede the verdict on a session.
 pub struct PendingEnding(Step);
 
+impl PendingEnding {
+    /// Returns whether the session has probably ended. Otherwise, the step only has to find out.
+    pub(super) fn is_likely(&self) -> bool {
+        !matches!(self.0, Step::EnforceLimit { sharded_session: Some(_), .. })
+    }
+}
+
 enum Step {
     Tombstone {
         key: Key,
@@ -130,6 +138,8 @@ enum Step {
     EnforceLimit {
         namespace: String,
         principal: String,
+        /// Set instead if the global list lacks the session, whose login may precede the limit.
+        sharded_session: Option<Key>,
     },
     EvictDisplaced(DisplacedSessions),
 }
@@ -179,9 +189,12 @@ impl RequestCoordinator {
                 self.end_renamed_keys(key, &record).await;
                 loaded.ending.renamed_keys.set_result(Ok(()));
             }
-            Step::EnforceLimit { namespace, principal } => {
+            Step::EnforceLimit { namespace, principal, sharded_session } => {
                 let name = PrincipalName { namespace: &namespace, principal: &principal };
-                loaded.ending.evicted_sessions.set_result(self.enforce_session_limit(name, deadline).await);
+                loaded.ending.evicted_sessions.set_result(match sharded_session {
+                    Some(key) => Box::pin(self.enforce_limit_on_sharded_session(name, key, deadline)).await,
+                    None => Box::pin(self.enforce_session_limit(name, deadline)).await,
+                });
             }
             Step::EvictDisplaced(displaced) => {
                 self.evict_displaced_sessions(displaced, deadline).await;

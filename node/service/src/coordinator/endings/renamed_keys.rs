@@ -92,7 +92,7 @@ impl RequestCoordinator {
         let namespace = view.namespace();
         let Some(login) = RedisLoginId::from_record(key, view)? else { return Ok(()) };
         let record_key = self.principals_and_policies.ended_login_key(namespace, &login.0);
-        // The daily scan gives the renamed keys their own tombstones long before this record expires.
+        // The record is collected much earlier, once the daily scans have given the renamed keys their own tombstones.
         let record = (record_key, self.engine.trusted_wall_ms()? + PRINCIPAL_RECORD_TIME_BUCKET_MS);
         let options = ResolvedWriteOptions::default();
         self.upsert_expiring_record(namespace, record, Changes::default(), options, self.default_deadline())

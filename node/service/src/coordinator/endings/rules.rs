@@ -140,11 +140,17 @@ impl RequestCoordinator {
         loaded: &LoadedRecords,
     ) -> AttemptResult<Option<Ending>> {
         let evicted = &loaded.ending.evicted_sessions;
+        let mut sharded_session = None;
         if !evicted.is_finished() {
             let records = &self.principals_and_policies;
             let locator = records.principal_record_locator(namespace, auth.principal);
             let list =
                 records.try_get_principal(locator, PrincipalDataToLoad::SessionList, now_ms, loaded)?;
+            // The shard cannot be read here, because the caller may hold its partition's lock.
+            let may_be_sharded = list.as_ref().is_none_or(|list| list.entry(&key).is_none())
+                && self.engine.is_upgrade_finalized()
+                && !loaded.ignores_local_copies;
+            sharded_session = may_be_sharded.then_some(key);
             let sessions_max = effective.policy.sessions_max();
             let is_over_limit =
                 list.filter(|list| list.entries().count() > sessions_max).is_some_and(|list| {
@@ -152,12 +158,18 @@ impl RequestCoordinator {
                     effective.history.rank_for_session_limit(&effective.policy, &mut ranked);
                     ranked.iter().skip(sessions_max).any(|entry| entry.key == key)
                 });
-            if !is_over_limit {
+            if !is_over_limit && !may_be_sharded {
                 return Ok(None);
             }
         }
-        let enforce =
-            || Step::EnforceLimit { namespace: namespace.into(), principal: auth.principal.into() }.into();
+        let enforce = || {
+            Step::EnforceLimit {
+                namespace: namespace.into(),
+                principal: auth.principal.into(),
+                sharded_session,
+            }
+            .into()
+        };
         Ok(evicted
             .result_or_must_wait_error(enforce)?
             .contains(&key)

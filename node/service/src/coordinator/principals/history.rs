@@ -61,6 +61,7 @@ impl RequestCoordinator {
     /// Returns a principal's recent logins, starting with those that may be active.
     pub(crate) async fn load_logins(&self, name: PrincipalName<'_>) -> Result<Vec<Login>, Failure> {
         let now_ms = self.engine.trusted_wall_ms()?;
+        let shards = self.read_all_shards(self.list_of(name), self.default_deadline()).await?;
         self.run_request_with_default_deadline(|progress| {
             let mut records = Vec::new();
             for key in self.list_of(name).record_keys(now_ms) {
@@ -69,6 +70,9 @@ impl RequestCoordinator {
                 {
                     records.push(Session::decode(&record, &self.decode_limits)?);
                 }
+            }
+            for (_, shard) in &shards {
+                records.push(Session::decode(shard, &self.decode_limits)?);
             }
             Ok(read_logins(&records, now_ms))
         })

@@ -1,14 +1,14 @@
-//! Imports the records of the global partition: session lists, logouts, provider indexes and policies.
+//! Exports list entries, and imports session lists, logouts, provider indexes and policies.
 
 use std::collections::BTreeSet;
 
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::Command;
-use sojourn_model::directory::Principal;
 use sojourn_model::directory::decision::Decision;
+use sojourn_model::directory::{Principal, SessionListEntry};
 use sojourn_model::internal::erasure::{Erasure, read_list_keys};
 use sojourn_model::internal::imported_policy::{may_end_existing_sessions, withhold_tightening};
-use sojourn_model::session::{Key, Session, SessionLimits, VersionVector};
+use sojourn_model::session::{Key, Session, SessionLimits, SessionState, SessionView, VersionVector};
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::CommittedWrite;
 
@@ -39,6 +39,12 @@ impl RequestCoordinator {
             self.exempt_later_logins_for_older_nodes(key, &imported, cutoff_ms, deadline).await?;
         }
         self.redact_imported_record(key, &mut imported, deadline).await?;
+        // The marker of a Redis logout must stay until a scan has seen the renamed keys that this restore brings.
+        if let SessionState::Live(body) = &mut imported.root
+            && !body.has_content()
+        {
+            body.last_seen_ms = self.engine.trusted_wall_ms()?;
+        }
         let has_erasure = Erasure::from_record(&imported).is_some();
         let target = self.session_target_from_key(key);
         let merge = |record| {
@@ -81,12 +87,64 @@ impl RequestCoordinator {
         Ok(withhold_tightening(imported, local.as_ref(), has_sessions))
     }
 
-    /// Returns the sessions that a restore has added to a principal's list.
+    /// Returns a session's entry for its export, unless that is in the global partition, which is exported whole.
+    pub(crate) async fn read_entry_for_export(
+        &self,
+        key: Key,
+        mut view: SessionView<'_>,
+    ) -> Result<Option<SessionListEntry>, Failure> {
+        let Some(principal) = view.take_auth_state()?.map(|it| it.principal).filter(|it| !it.is_empty())
+        else {
+            return Ok(None);
+        };
+        let list = self.list_of(PrincipalName { namespace: view.namespace(), principal });
+        let Some(shard) = self.read_shard(self.shard_key(list, key)).await? else { return Ok(None) };
+        Ok(Principal::decode_filtered(&shard, |listed| listed.session_key == key)?.entry(&key).cloned())
+    }
+
+    /// Lists a session that was just imported, under its principal and under its provider's claims. `principal` is
+    /// its user in the export.
+    pub(crate) async fn list_imported_session(
+        &self,
+        principal: &str,
+        entry: &SessionListEntry,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let Some(record) = self.engine.read(entry.key).await? else { return Ok(()) };
+        let view = SessionView::open(&record.state, &self.decode_limits)?;
+        // This cluster may have a later state of the session.
+        if view.has_ended() || view.clone().take_auth_state()?.map(|it| it.principal) != Some(principal) {
+            return Ok(());
+        }
+        let list = self.list_of(PrincipalName { namespace: view.namespace(), principal });
+        let loaded = self.load_list_for_session(list, entry.key).await?;
+        if loaded.entry(&entry.key).is_none_or(|listed| listed < entry) {
+            let place = self.place_for_entry(entry.key, Some(&*self.load_policy(list.namespace).await?));
+            self.add_entry(list, place, &loaded, entry, deadline).await?;
+        }
+        self.index_stored_claims(entry.key, view, deadline).await
+    }
+
+    /// Returns those of a principal's `listed` sessions whose logins were restored from another cluster.
     pub(super) async fn load_restored_sessions(
         &self,
         name: PrincipalName<'_>,
+        listed: &[SessionListEntry],
+        deadline: Deadline,
     ) -> Result<BTreeSet<Key>, Failure> {
-        Ok(self.load_list_records(name).await?.iter().flat_map(Principal::restored_sessions).collect())
+        // An entry from the global partition of an export can precede its session, but has its original writer.
+        let mut restored: BTreeSet<Key> =
+            self.load_list_records(name).await?.iter().flat_map(Principal::restored_sessions).collect();
+        let until = deadline.fraction(8, &*self.env.clock);
+        for entry in listed {
+            let wait = until.remaining(&*self.env.clock);
+            let Ok(Some(record)) = self.fetch_session_state(entry.key, wait).await else { continue };
+            let logins = SessionView::open(&record, &self.decode_limits)?.logins()?;
+            if logins.winning_login().is_some_and(|login| login.dot.origin.is_from_another_cluster()) {
+                restored.insert(entry.key);
+            }
+        }
+        Ok(restored)
     }
 
     async fn load_list_records(&self, name: PrincipalName<'_>) -> Result<Vec<Session>, Failure> {

@@ -1,27 +1,21 @@
-//! Reads and writes session lists, and compares their entries with the sessions' own records.
+//! Compares the entries of session lists with the sessions' own records.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sojourn_base::status::{Failure, Reason};
-use sojourn_model::command::{Changes, Command, Update};
+use sojourn_base::status::Failure;
 use sojourn_model::directory::period::PrincipalRecordLocator;
 use sojourn_model::directory::{Principal, SessionListEntry};
 use sojourn_model::internal::versions::NEVER_RULE_CODE;
-use sojourn_model::session::{Key, RedisKeyGeneration, SessionLimits, SessionView};
+use sojourn_model::session::{Key, RedisKeyGeneration, SessionView};
 
-use super::records::is_sampled;
 use super::{PrincipalDataToLoad, PrincipalName};
 use crate::coordinator::validity::AccessKind;
-use crate::coordinator::{Deadline, DenialReason, RequestCoordinator, ResolvedWriteOptions};
+use crate::coordinator::{DenialReason, RequestCoordinator};
 
 /// How long after its list entry a login may still be on its way to the session's record, in milliseconds.
 pub(super) const LOGIN_IN_FLIGHT_MS: u64 = 60_000;
-
-/// The number of other entries that a login checks for ended sessions. It removes more than it adds, so a list
-/// stays proportional to its live sessions.
-const SAMPLE_SIZE: usize = 4;
 
 /// What this region knows about a listed session. The bytes are the session's record.
 pub(super) enum EntryState {
@@ -63,6 +57,7 @@ impl RequestCoordinator {
         self.principals_and_policies.principal_record_locator(name.namespace, name.principal)
     }
 
+    /// Reads only the global partition.
     pub(super) async fn load_principal(
         &self,
         list: PrincipalRecordLocator<'_>,
@@ -75,13 +70,17 @@ impl RequestCoordinator {
         Ok(principal.await?.unwrap_or_default())
     }
 
-    /// Returns a principal's list entries, newest first.
-    pub(in crate::coordinator) async fn load_listed_sessions(
+    pub(super) fn newest_first(&self, list: &Principal) -> Result<Vec<SessionListEntry>, Failure> {
+        Ok(list.sessions_newest_first(self.engine.trusted_wall_ms()?).cloned().collect())
+    }
+
+    /// Returns the keys of a principal's sessions that this node stores, and possibly of others.
+    pub(in crate::coordinator) async fn load_local_sessions(
         &self,
         name: PrincipalName<'_>,
-    ) -> Result<Vec<SessionListEntry>, Failure> {
-        let list = self.load_principal(self.list_of(name), PrincipalDataToLoad::SessionList).await?;
-        Ok(list.sessions_newest_first(self.engine.trusted_wall_ms()?).cloned().collect())
+    ) -> Result<Vec<Key>, Failure> {
+        let list = self.load_local_list(self.list_of(name)).await?;
+        Ok(list.sessions_newest_first(self.engine.trusted_wall_ms()?).map(|entry| entry.key).collect())
     }
 
     /// Checks a listed session, and writes its tombstone if it has ended. With a `principal`, also checks that the
@@ -124,96 +123,6 @@ impl RequestCoordinator {
             return Ok(if has_later_login || !is_recent { EntryState::Left } else { absent });
         }
         Ok(if is_idle { EntryState::Idle(record.clone()) } else { EntryState::Valid(record.clone()) })
-    }
-
-    /// Adds an entry to a list, of which `loaded` is the relevant part. First removes some entries of sessions that
-    /// ended without a request, for example by their idle timeout.
-    pub(super) async fn add_entry(
-        &self,
-        list: PrincipalRecordLocator<'_>,
-        loaded: &Principal,
-        entry: &SessionListEntry,
-        deadline: Deadline,
-    ) -> Result<(), Failure> {
-        let now_ms = self.engine.trusted_wall_ms()?;
-        let (mut ended, mut sample): (Vec<_>, Vec<_>) = loaded
-            .entries()
-            .filter(|it| it.key != entry.key)
-            .partition(|it| loaded.has_ended_by_name(&it.key));
-        sample.retain(|it| is_sampled(it.key, entry.key) && self.stores_session(it.key));
-        let distance = |key: Key| u128::from_be_bytes(key.0) ^ u128::from_be_bytes(entry.key.0);
-        sample.sort_by_key(|it| distance(it.key));
-        for listed in sample.into_iter().take(SAMPLE_SIZE) {
-            if let Ok(Some(record)) = self.engine.read(listed.key).await
-                && let Ok(view) = SessionView::open(&record.state, &self.decode_limits)
-                && view.has_ended()
-                && (!precedes_reuse_of_key(&view, listed)
-                    || now_ms > listed.login_ms.saturating_add(LOGIN_IN_FLIGHT_MS))
-            {
-                ended.push(listed);
-            }
-        }
-        self.remove_entries(list, ended, deadline).await;
-        self.write_session_list(list, loaded.record_login(entry, 0, &[], now_ms), deadline).await
-    }
-
-    pub(super) async fn write_session_list(
-        &self,
-        list: PrincipalRecordLocator<'_>,
-        changes: Changes,
-        deadline: Deadline,
-    ) -> Result<(), Failure> {
-        let record = list.current_record_key_and_expiry_ms(self.engine.trusted_wall_ms()?);
-        match self
-            .upsert_expiring_record(
-                list.namespace,
-                record,
-                changes,
-                ResolvedWriteOptions::default(),
-                deadline,
-            )
-            .await
-        {
-            // The login can proceed, because a global logout also ends sessions that are not listed.
-            Err(failure) if failure.reason() == Reason::LimitExceeded => {
-                sojourn_base::warn!(
-                    "a login was not added to its principal's session list because the list is full"
-                );
-                Ok(())
-            }
-            result => result.map(drop),
-        }
-    }
-
-    /// Removes entries from every period's record. Errors are ignored, because a leftover entry does not make its
-    /// session valid again.
-    pub(super) async fn remove_entries(
-        &self,
-        list: PrincipalRecordLocator<'_>,
-        entries: Vec<&SessionListEntry>,
-        deadline: Deadline,
-    ) {
-        let Some(now_ms) = self.engine.trusted_wall_ms().ok().filter(|_| !entries.is_empty()) else { return };
-        let remove = Command::Update(Update { changes: Principal::unlist(entries), ..Update::default() });
-        let limits = Arc::new(SessionLimits::for_policies_and_principals().without_size_limits());
-        for key in list.record_keys(now_ms) {
-            if !matches!(self.engine.read(key).await, Ok(Some(_))) {
-                continue;
-            }
-            let options = ResolvedWriteOptions {
-                session_limits: Some(limits.clone()),
-                ..ResolvedWriteOptions::default()
-            };
-            let target = self.session_target_from_key(key);
-            if let Err(failure) =
-                self.write_without_validity_check(target, remove.clone(), options, deadline).await
-            {
-                sojourn_base::debug!(
-                    reason = failure.reason().as_str(),
-                    "cannot remove ended sessions from a list"
-                );
-            }
-        }
     }
 }
 

@@ -2,11 +2,12 @@
 
 use sojourn_base::status::Failure;
 use sojourn_model::command::Command;
-use sojourn_model::directory::SessionListEntry;
 use sojourn_model::directory::provider_logout::written_claims;
+use sojourn_model::directory::{Principal, SessionListEntry};
 use sojourn_model::session::{Key, SessionView, VersionVector};
 use sojourn_storage::engine::{ExecuteOptions, Record};
 
+use super::list_records::ListPlace;
 use super::{DisplacedSessions, PrincipalDataToLoad, PrincipalName};
 use crate::coordinator::validity::AccessKind;
 
@@ -83,9 +84,26 @@ impl RequestCoordinator {
         key: Key,
         now_ms: u64,
     ) -> Result<Option<u64>, Failure> {
-        let list = self.list_of(PrincipalName { namespace, principal: name });
-        let principal = self.load_principal(list, PrincipalDataToLoad::SingleSession(key)).await?;
-        Ok(principal.sessions_newest_first(now_ms).find(|entry| entry.key == key).map(|entry| entry.login_ms))
+        let entry = self
+            .read_entry(PrincipalName { namespace, principal: name }, key, self.default_deadline())
+            .await?;
+        Ok(entry.filter(|entry| entry.deadline_ms > now_ms).map(|entry| entry.login_ms))
+    }
+
+    /// Returns a session's entry. If this node does not store the session, it may have to ask one that does.
+    pub(super) async fn read_entry(
+        &self,
+        name: PrincipalName<'_>,
+        key: Key,
+        deadline: Deadline,
+    ) -> Result<Option<SessionListEntry>, Failure> {
+        let list = self.list_of(name);
+        let mut loaded = self.load_list_for_session(list, key).await?;
+        if loaded.entry(&key).is_none() && !self.stores_session(key) {
+            let shards = self.require_shards([self.shard_key(list, key)], deadline).await?;
+            loaded = self.merge_with_global_list(list, &shards).await?;
+        }
+        Ok(loaded.entry(&key).filter(|_| !loaded.has_ended_by_name(&key)).cloned())
     }
 
     /// Adds a session to its user's list of sessions, before the login is written to the session itself.
@@ -161,16 +179,22 @@ impl RequestCoordinator {
         let seen_logouts = self.load_global_logouts(name).await?;
         let policy = self.load_policy(name.namespace).await?;
         let displaced = self.make_room_for_login(name, key, &policy, deadline).await?;
-        let loaded = self.load_principal(list, PrincipalDataToLoad::SingleSession(key)).await?;
+        let loaded = self.load_list_for_session(list, key).await?;
         // A step-up without a device name keeps the device of the previous login.
-        let device = match loaded.entries().find(|entry| entry.key == key) {
+        let device = match loaded.entry(&key) {
             Some(previous) if device.is_empty() => previous.device.clone(),
             _ => device.into(),
         };
-        let login_ms = loaded.timestamp_for_new_login_ms(self.engine.trusted_wall_ms()?);
+        let now_ms = self.engine.trusted_wall_ms()?;
+        let place = self.place_for_entry(key, Some(&policy));
+        let mut login_ms = loaded.timestamp_for_new_login_ms(now_ms);
+        if place == ListPlace::Shard {
+            login_ms = login_ms
+                .max(self.login_clock.next_ms(list.current_record_key_and_expiry_ms(now_ms).0, now_ms));
+        }
         let region = self.router.local_region().into();
         let entry = SessionListEntry { login_ms, key, deadline_ms: absolute_deadline_ms, region, device };
-        self.add_entry(list, &loaded, &entry, deadline).await?;
+        self.add_entry(list, place, &loaded, &entry, deadline).await?;
         Ok(ListedLogin { seen_logouts, displaced })
     }
 
@@ -185,18 +209,19 @@ impl RequestCoordinator {
             .global_logout_version_vector())
     }
 
-    /// Copies a session's entry into the current session list of its principal (user). A new list is started
-    /// every 100 days and old lists expire, so a long-lived session would otherwise stop being listed.
+    /// Writes a session's entry again if it is in the global partition. Those records expire after 100 to 200 days, so a
+    /// long-lived session would otherwise stop being listed.
     pub(in crate::coordinator) async fn renew_session_list_entry(
         &self,
         listing: &SessionListEntryId,
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let list = self.list_of(listing.name());
-        let loaded =
-            self.load_principal(list, PrincipalDataToLoad::SingleSession(listing.session_key)).await?;
-        let Some(changes) = loaded.renew_session_list_entry(&listing.session_key) else { return Ok(()) };
-        self.write_session_list(list, changes, deadline).await
+        let key = listing.session_key;
+        let global = self.load_principal(list, PrincipalDataToLoad::SingleSession(key)).await?;
+        let Some(entry) = global.entry(&key) else { return Ok(()) };
+        let place = self.place_for_entry(key, Some(&*self.load_policy(&listing.namespace).await?));
+        self.add_entry(list, place, &Principal::default(), entry, deadline).await
     }
 
     /// Removes a session from its principal's session list. Errors are ignored, because a leftover entry does
@@ -208,10 +233,7 @@ impl RequestCoordinator {
     ) {
         let list = self.list_of(listing.name());
         let key = listing.session_key;
-        let Ok(loaded) = self.load_principal(list, PrincipalDataToLoad::SingleSession(key)).await else {
-            return;
-        };
-        self.remove_entries(list, loaded.entries().filter(|entry| entry.key == key).collect(), deadline)
-            .await;
+        let Ok(loaded) = self.load_list_for_session(list, key).await else { return };
+        self.remove_entries(list, loaded.entry(&key).into_iter().collect(), deadline).await;
     }
 }

@@ -11,7 +11,7 @@ use sojourn_base::status::{Failure, REVOKE_REASON_METADATA_KEY};
 use sojourn_model::directory::period::logout_record_key;
 use sojourn_model::directory::{Principal, SessionListEntry};
 use sojourn_model::session::{Key, SessionIdSecretHash, SessionView};
-use sojourn_replication::{Consistency, ReplicationStatusByRegion, UnconfirmedSessionRejection};
+use sojourn_replication::{Consistency, LookupMiss, ReplicationStatusByRegion, UnconfirmedSessionRejection};
 use sojourn_storage::engine::CommittedWrite;
 
 use super::list::EntryState;
@@ -31,7 +31,7 @@ const LOCAL_REGION_WAIT_MAX: Duration = Duration::from_millis(250);
 pub struct GlobalLogoutOutcome {
     /// The regions that have applied the logout.
     pub receipt: RevocationReceipt,
-    /// The number of sessions in this node's list that the logout has ended.
+    /// The number of listed sessions that the logout has ended.
     pub sessions_ended: usize,
 }
 
@@ -139,19 +139,39 @@ impl RequestCoordinator {
         key: Key,
         deadline: Deadline,
     ) -> Result<SessionListEntry, Failure> {
+        let now_ms = self.engine.trusted_wall_ms()?;
         let find = || async {
-            Ok::<_, Failure>(self.load_listed_sessions(name).await?.into_iter().find(|it| it.key == key))
+            Ok::<_, Failure>(self.read_entry(name, key, deadline).await?.filter(|it| it.deadline_ms > now_ms))
         };
         if let Some(entry) = find().await? {
             return Ok(entry);
         }
         self.engine.check_writable()?;
-        let (record, _) = self.list_of(name).current_record_key_and_expiry_ms(self.engine.trusted_wall_ms()?);
+        let list = self.list_of(name);
+        let wait = deadline.remaining_wait_time(&*self.env.clock);
+        let is_sharded =
+            self.engine.is_upgrade_finalized() && self.load_policy(name.namespace).await?.sessions_max() == 0;
+        let record = if is_sharded {
+            self.shard_key(list, key)
+        } else {
+            list.current_record_key_and_expiry_ms(now_ms).0
+        };
+        if is_sharded && !self.stores_session(key) {
+            let fetched = self.replica_client.fetch(record, Consistency::EachQuorum, wait / 2).await;
+            let fetched =
+                fetched.map_err(|shortfall| LookupMiss::Unasked(shortfall.missing.into_keys().collect()))?;
+            let shards: Vec<_> = fetched.into_iter().filter_map(|it| Some((record, it.state?))).collect();
+            let merged = self.merge_with_global_list(list, &shards).await?;
+            return merged
+                .entry(&key)
+                .filter(|it| it.deadline_ms > now_ms)
+                .cloned()
+                .ok_or_else(Failure::not_found);
+        }
         let is_unlisted =
             || async { find().await.ok()?.is_none().then(UnconfirmedSessionRejection::default) };
-        // All logins share one record. Include the session key in the lookup ID, so that each gets its own lookup.
+        // Several logins share one record. Include the session key in the lookup ID, so that each gets its own lookup.
         let login = (record, SessionIdSecretHash(key.0));
-        let wait = deadline.remaining_wait_time(&*self.env.clock);
         self.replica_lookup_service.look_up_unknown_or_expired_session(login, wait, is_unlisted).await?;
         find().await?.ok_or_else(Failure::not_found)
     }
@@ -203,7 +223,7 @@ impl RequestCoordinator {
         let started_ms = self.engine.trusted_wall_ms()?;
         // A global logout depends on no earlier state, so continue even if that cannot be read.
         let earlier = self.load_principal(list, PrincipalDataToLoad::Logouts).await.unwrap_or_default();
-        let listed = self.load_principal(list, PrincipalDataToLoad::SessionList).await.unwrap_or_default();
+        let listed = self.load_reachable_list(list, deadline).await.unwrap_or_default();
         let known = Principal::merge_all([&*earlier, &*listed]);
         let exempt_session = kept.map(|it| it.key);
         let replaces_earlier = match exempt_session {

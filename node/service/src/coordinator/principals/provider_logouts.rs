@@ -10,7 +10,6 @@ use sojourn_model::internal::redis_login::claims_of_redis_login;
 use sojourn_model::session::{AuthState, Key, SessionView};
 use sojourn_storage::engine::Durability;
 
-use super::PrincipalDataToLoad;
 use super::writes::logout_limits;
 use crate::coordinator::progress::LoadedRecords;
 use crate::coordinator::{
@@ -157,9 +156,10 @@ impl RequestCoordinator {
 
     /// Writes the tombstones for a logout that is already in effect. The background task covers whatever fails.
     async fn end_indexed_sessions(&self, namespace: &str, index: &ProviderIndex, deadline: Deadline) {
-        let entries = self.load_indexed_sessions(namespace, index).await.unwrap_or_default();
+        let list = self.principals_and_policies.provider_index_locator(namespace, index);
+        let listed = self.load_reachable_list(list, deadline).await.unwrap_or_default();
         let mut ended = Vec::new();
-        for entry in &entries {
+        for entry in listed.entries().filter(|entry| *entry.device == *index.label()) {
             let wait = deadline.remaining(&*self.env.clock);
             if !wait.is_zero()
                 && self.check_entry(None, entry, wait / 2).await.is_ok_and(|state| state.is_gone())
@@ -167,22 +167,19 @@ impl RequestCoordinator {
                 ended.push(entry);
             }
         }
-        self.remove_entries(
-            self.principals_and_policies.provider_index_locator(namespace, index),
-            ended,
-            deadline,
-        )
-        .await;
+        self.remove_entries(list, ended, deadline).await;
     }
 
-    pub(in crate::coordinator) async fn load_indexed_sessions(
+    /// Returns the keys of the sessions with a claim that this node stores, and possibly of others.
+    pub(in crate::coordinator) async fn load_local_indexed_sessions(
         &self,
         namespace: &str,
         index: &ProviderIndex,
-    ) -> Result<Vec<SessionListEntry>, Failure> {
-        let list = self.principals_and_policies.provider_index_locator(namespace, index);
-        let list = self.load_principal(list, PrincipalDataToLoad::SessionList).await?;
-        Ok(list.entries().filter(|entry| *entry.device == *index.label()).cloned().collect())
+    ) -> Result<Vec<Key>, Failure> {
+        let list = self
+            .load_local_list(self.principals_and_policies.provider_index_locator(namespace, index))
+            .await?;
+        Ok(list.entries().filter(|entry| *entry.device == *index.label()).map(|entry| entry.key).collect())
     }
 
     /// Lists the session `key` under a claim, unless it already is.
@@ -195,7 +192,7 @@ impl RequestCoordinator {
     ) -> Result<(), Failure> {
         let index = ProviderIndex::new(claim);
         let list = self.principals_and_policies.provider_index_locator(claim.namespace, &index);
-        let loaded = self.load_principal(list, PrincipalDataToLoad::SingleSession(key)).await?;
+        let loaded = self.load_list_for_session(list, key).await?;
         if loaded.entries().any(|entry| entry.key == key && *entry.device == *index.label()) {
             return Ok(());
         }
@@ -207,7 +204,7 @@ impl RequestCoordinator {
             region: "".into(),
             device: index.label().into(),
         };
-        self.add_entry(list, &loaded, &entry, deadline).await
+        self.add_entry(list, self.place_for_entry(key, None), &loaded, &entry, deadline).await
     }
 
     pub(crate) async fn index_claims_of_redis_key(

@@ -8,11 +8,13 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use sojourn_base::status::Failure;
 use sojourn_model::directory::end_marker::EndMarker;
+use sojourn_model::directory::entry::SessionListEntryHeader;
 use sojourn_model::directory::period::{PrincipalRecordLocator, logout_check_time_ms, logout_record_key};
 use sojourn_model::directory::policy::history::PolicyHistory;
 use sojourn_model::directory::provider_index::ProviderIndex;
 use sojourn_model::directory::provider_logout::{ProviderClaim, ProviderLogout, ProviderLogoutLocator};
 use sojourn_model::directory::{NamespacePolicy, Principal};
+use sojourn_model::internal::list_shard::ListId;
 use sojourn_model::session::epoch::contains_any_logout;
 use sojourn_model::session::{
     DecodeError, DecodeLimits, Key, Session, SessionIdSecretHash, SessionLimits, Stamp,
@@ -45,6 +47,7 @@ pub(in crate::coordinator) struct PrincipalAndPolicyReader {
     policy_cache: DecodedRecordCache<(Arc<NamespacePolicy>, PolicyHistory)>,
     provider_index_secret: [u8; 32],
     pub(in crate::coordinator) last_backup_key: Key,
+    pub(in crate::coordinator) scan_progress_key: Key,
     local_region: String,
     /// The session limits that apply unless a namespace's policy overrides them.
     default_session_limits: SessionLimits,
@@ -75,7 +78,7 @@ impl EffectivePolicy {
 /// Which of a principal's data to load.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::coordinator) enum PrincipalDataToLoad {
-    /// The whole session list.
+    /// All entries in the global partition.
     SessionList,
     /// The logouts. Most principals have none, which a Bloom filter can show without a disk read.
     Logouts,
@@ -90,6 +93,11 @@ pub(in crate::coordinator) enum PrincipalDataToLoad {
 /// Returns whether the session `listed` is in the sample for `key`, which is 1/16 of a list and includes `key`.
 pub(super) fn is_sampled(listed: Key, key: Key) -> bool {
     listed.0[15] % 16 == key.0[15] % 16
+}
+
+/// Selects the entries for [`PrincipalDataToLoad::SingleSession`].
+pub(super) fn is_needed_for_session(listed: SessionListEntryHeader, key: Key, now_ms: u64) -> bool {
+    is_sampled(listed.session_key, key) || listed.absolute_deadline_ms <= now_ms || listed.login_ms >= now_ms
 }
 
 impl PrincipalAndPolicyReader {
@@ -114,6 +122,11 @@ impl PrincipalAndPolicyReader {
             last_backup_key: Key::derive_for_cluster_wide_record(
                 &secret_for_deriving_record_keys,
                 "last_backup",
+                &[],
+            ),
+            scan_progress_key: Key::derive_for_cluster_wide_record(
+                &secret_for_deriving_record_keys,
+                "scan_progress",
                 &[],
             ),
             local_region,
@@ -166,6 +179,15 @@ impl PrincipalAndPolicyReader {
         NamespacePolicy::record_key(&self.secret_for_deriving_record_keys, namespace)
     }
 
+    /// Returns the key of the record whose existence shows that a namespace has had a login.
+    pub(in crate::coordinator) fn users_flag_key(&self, namespace: &str) -> Key {
+        Key::derive_for_cluster_wide_record(&self.secret_for_deriving_record_keys, "has_users", &[namespace])
+    }
+
+    pub(super) fn list_id_from_hash(&self, principal_hash: &[u8; 32]) -> ListId {
+        ListId::derive(&self.secret_for_deriving_record_keys, principal_hash)
+    }
+
     /// Returns the key of the record whose existence shows that a Redis session was logged out.
     pub(in crate::coordinator) fn ended_login_key(&self, namespace: &str, login_id: &str) -> Key {
         Key::derive_for_cluster_wide_record(
@@ -206,9 +228,7 @@ impl PrincipalAndPolicyReader {
             parts.push(match scope {
                 PrincipalDataToLoad::SingleSession(session_key) => {
                     Arc::new(Principal::decode_filtered(&state, |listed| {
-                        is_sampled(listed.session_key, session_key)
-                            || listed.absolute_deadline_ms <= now_ms
-                            || listed.login_ms >= now_ms
+                        is_needed_for_session(listed, session_key, now_ms)
                     })?)
                 }
                 _ => self

@@ -6,10 +6,13 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_model::directory::{NamespacePolicy, SessionLimitAction, SessionListEntry};
 use sojourn_model::session::Key;
 
-use super::PrincipalName;
 use super::list::EntryState;
+use super::{EffectivePolicy, PrincipalDataToLoad, PrincipalName};
 use crate::coordinator::endings::SESSION_LIMIT_REASON;
 use crate::coordinator::{Deadline, RequestCoordinator};
+
+/// How long after a policy change logins also count the entries in shards. The scan needs much less time to copy them.
+const NEW_LIMIT_PERIOD_MS: u64 = 24 * 3_600_000;
 
 /// A session that must leave the list for the limit to hold.
 type Excess<'a> = (&'a SessionListEntry, EntryState);
@@ -57,7 +60,7 @@ impl RequestCoordinator {
         if policy.sessions_max() == 0 {
             return Ok(None);
         }
-        let mut others = self.load_listed_sessions(name).await?;
+        let mut others = self.load_sessions_to_count(name, deadline).await?;
         others.retain(|entry| entry.key != key);
         let excess = self.find_excess_for_logins(name, &others, 1, policy, deadline).await?;
         // These are not in use, and could otherwise outrank the new login.
@@ -85,9 +88,39 @@ impl RequestCoordinator {
         if policy.sessions_max() == 0 {
             return Ok(());
         }
-        let mut others = self.load_listed_sessions(name).await?;
+        let mut others = self.load_sessions_to_count(name, deadline).await?;
         others.retain(|entry| !written.contains(&entry.key));
         self.find_excess_for_logins(name, &others, login_count, &policy, deadline).await.map(drop)
+    }
+
+    /// Returns the entries that count toward the limit at a login. Logins before the limit have theirs in shards, until a
+    /// read or the scan after the policy change copies them to the global partition.
+    async fn load_sessions_to_count(
+        &self,
+        name: PrincipalName<'_>,
+        deadline: Deadline,
+    ) -> Result<Vec<SessionListEntry>, Failure> {
+        let set_at_ms = self.load_effective_policy(name.namespace).await?.history.limit_set_at_ms();
+        let list = if self.engine.trusted_wall_ms()? < set_at_ms.saturating_add(NEW_LIMIT_PERIOD_MS) {
+            Box::pin(self.load_reachable_list(self.list_of(name), deadline)).await?
+        } else {
+            self.load_principal(self.list_of(name), PrincipalDataToLoad::SessionList).await?
+        };
+        self.newest_first(&list)
+    }
+
+    /// Enforces the limit for a session that is not in the global list, unless it is in no list at all.
+    pub(in crate::coordinator) async fn enforce_limit_on_sharded_session(
+        &self,
+        name: PrincipalName<'_>,
+        key: Key,
+        deadline: Deadline,
+    ) -> Result<Vec<Key>, Failure> {
+        match self.read_entry(name, key, deadline.fraction(4, &*self.env.clock)).await {
+            Ok(Some(_)) => self.enforce_session_limit(name, deadline).await,
+            // An unlisted session cannot be ranked against the other logins.
+            Ok(None) | Err(_) => Ok(Vec::new()),
+        }
     }
 
     /// Selects the sessions among `others` that must end for `login_count` more to fit, or fails if the policy rejects those.
@@ -141,14 +174,36 @@ impl RequestCoordinator {
         if sessions_max == 0 {
             return Ok(Vec::new());
         }
-        let mut listed = self.load_listed_sessions(name).await?;
-        if listed.len() <= sessions_max {
-            return Ok(Vec::new());
-        }
-        effective.history.rank_for_session_limit(&effective.policy, &mut listed);
+        let list = self.list_of(name);
+        // Reading this first keeps an entry that is removed meanwhile from looking like one that is only in a shard.
+        let global = self.load_principal(list, PrincipalDataToLoad::SessionList).await?;
+        let mut listed = self.newest_first(&*Box::pin(self.load_reachable_list(list, deadline)).await?)?;
+        let current = self.load_principal(list, PrincipalDataToLoad::SessionList).await?;
+        let (evicted, removed) = if listed.len() > sessions_max {
+            self.evict_excess(name, &mut listed, &effective, deadline).await?
+        } else {
+            Default::default()
+        };
+        // Reads check the limit against the global partition only.
+        let is_only_in_shard =
+            |it: &&SessionListEntry| global.entry(&it.key).is_none() && current.entry(&it.key).is_none();
+        let kept = listed.iter().filter(is_only_in_shard).filter(|it| !removed.contains(&it.key));
+        self.list_globally(list, kept.collect(), deadline).await?;
+        Ok(evicted)
+    }
+
+    /// Returns the keys of the evicted sessions, and of all that have left the list.
+    async fn evict_excess(
+        &self,
+        name: PrincipalName<'_>,
+        listed: &mut [SessionListEntry],
+        effective: &EffectivePolicy,
+        deadline: Deadline,
+    ) -> Result<(Vec<Key>, BTreeSet<Key>), Failure> {
+        effective.history.rank_for_session_limit(&effective.policy, listed);
         // When a partition heals, a list can arrive before its sessions, so a missing record proves nothing.
         // A restore, however, omits the sessions that have expired since the backup.
-        let restored = self.load_restored_sessions(name).await?;
+        let restored = self.load_restored_sessions(name, listed, deadline).await?;
         // A restore must not displace a login that this cluster has accepted.
         listed.sort_by_key(|entry| restored.contains(&entry.key));
         let classify = |key, state: &EntryState| match state {
@@ -157,8 +212,10 @@ impl RequestCoordinator {
             EntryState::InFlight => Usage::Uncounted,
             state => Usage::of(state),
         };
-        let excess = self.find_excess(name, &listed, sessions_max, classify, deadline).await?;
-        self.evict(name, excess, deadline).await
+        let excess =
+            self.find_excess(name, listed, effective.policy.sessions_max(), classify, deadline).await?;
+        let removed = excess.iter().map(|(entry, _)| entry.key).collect();
+        Ok((self.evict(name, excess, deadline).await?, removed))
     }
 
     /// Selects all but `kept_max` of `ranked`: first the sessions that are gone, then the inactive ones, and

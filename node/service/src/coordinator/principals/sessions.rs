@@ -7,6 +7,9 @@ use super::list::EntryState;
 use crate::coordinator::validation::{check_namespace, check_principal};
 use crate::coordinator::{Deadline, RequestCoordinator};
 
+/// The most sessions that one response lists.
+const LISTED_SESSIONS_MAX: usize = 16_384;
+
 /// Identifies a principal by its namespace and name.
 #[derive(Clone, Copy)]
 pub struct PrincipalName<'a> {
@@ -40,10 +43,10 @@ pub struct ListedSession {
 }
 
 impl RequestCoordinator {
-    /// Returns a principal's valid sessions, with the newest login first.
+    /// Returns a principal's valid sessions, with the newest login first, up to 16,384.
     ///
     /// # Errors
-    /// The principal's record cannot be read.
+    /// A record cannot be read, or a partition has no reachable replica.
     pub async fn list_sessions(
         &self,
         name: PrincipalName<'_>,
@@ -54,7 +57,11 @@ impl RequestCoordinator {
         // An omitted session must not become valid again when a newer one ends.
         self.enforce_session_limit(name, deadline).await?;
         let mut sessions = Vec::new();
-        for entry in self.load_listed_sessions(name).await? {
+        let list = self.load_whole_list(self.list_of(name), deadline).await?;
+        for entry in self.newest_first(&list)? {
+            if sessions.len() == LISTED_SESSIONS_MAX {
+                break;
+            }
             let mut listed = ListedSession {
                 key: entry.key,
                 login_at_ms: entry.login_ms,

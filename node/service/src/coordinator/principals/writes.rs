@@ -1,4 +1,4 @@
-//! Writes the records of the global partition.
+//! Writes the records of principals and policies.
 
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::{Changes, Command, Create, Update};
@@ -19,6 +19,14 @@ pub(super) fn logout_limits() -> SessionLimits {
 }
 
 impl RequestCoordinator {
+    /// Returns whether a record of `namespace` only serves the cluster's own bookkeeping.
+    pub(crate) fn is_bookkeeping_record(&self, key: Key, namespace: &str) -> bool {
+        let records = &self.principals_and_policies;
+        key.is_list_shard()
+            || key.is_global()
+                && (key == records.scan_progress_key || key == records.users_flag_key(namespace))
+    }
+
     /// Returns a record's full state, from which a write can be computed.
     pub(in crate::coordinator) async fn load_global_record(
         &self,
@@ -67,7 +75,7 @@ impl RequestCoordinator {
     ) -> Result<CommittedWrite, Failure> {
         let target = RequestedSession {
             key,
-            partition: self.policy_and_principal_partition(),
+            partition: self.engine.partition_for_key(&key),
             shown: SessionIdSecretHash::FOR_UNROTATED_ID,
         };
         let resolved_options = || ResolvedWriteOptions {

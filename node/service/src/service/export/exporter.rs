@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
+use sojourn_model::internal::list_shard::attach_entry;
 use sojourn_model::session::{Key, Partition, Session, SessionValidity, SessionView};
 use sojourn_proto::export::v1 as pb;
 use tokio::sync::OwnedSemaphorePermit;
@@ -135,7 +136,10 @@ impl PartitionExporter {
         state: &Bytes,
     ) -> Result<(), Failure> {
         let view = SessionView::open(state, &self.service.coordinator.decode_limits)?;
-        if view.namespace() != self.namespace || self.service.is_internal_record(key) {
+        if view.namespace() != self.namespace
+            || self.service.is_internal_record(key)
+            || self.service.coordinator.is_bookkeeping_record(key, &self.namespace)
+        {
             return Ok(());
         }
         let now_ms = self.service.coordinator.engine.trusted_wall_ms()?;
@@ -145,6 +149,7 @@ impl PartitionExporter {
         }
         let denial = self.service.coordinator.find_denial_reason(key, state, now_ms).await?;
         let state = match &denial {
+            None if key.is_session() => Some(self.with_list_entry(key, view).await?),
             None => Some(state.clone()),
             Some(denial) if self.includes_tombstones => {
                 let session = Session::decode(state, &self.service.coordinator.decode_limits)?;
@@ -162,6 +167,17 @@ impl PartitionExporter {
             is_tombstone: denial.is_some(),
         });
         Ok(())
+    }
+
+    async fn with_list_entry(&self, key: Key, view: SessionView<'_>) -> Result<Bytes, Failure> {
+        let coordinator = &self.service.coordinator;
+        let state = view.record();
+        let Some(entry) = coordinator.read_entry_for_export(key, view).await? else {
+            return Ok(state.clone());
+        };
+        let mut session = Session::decode(state, &coordinator.decode_limits)?;
+        attach_entry(&mut session, &entry);
+        Ok(session.encode())
     }
 }
 

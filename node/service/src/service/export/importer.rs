@@ -2,6 +2,7 @@
 
 use sojourn_base::status::{Failure, REVOKE_REASON_METADATA_KEY, REVOKE_REASON_NAMESPACE_LOGOUT, Reason};
 use sojourn_model::command::Command;
+use sojourn_model::internal::list_shard::detach_entry;
 use sojourn_model::internal::versions::NEVER_RULE_CODE;
 use sojourn_model::session::{
     Key, RedisKeyGeneration, Session, SessionIdSecretHash, SessionState, SessionValidity, SessionView,
@@ -86,6 +87,10 @@ impl SessionRequestService {
             shown: SessionIdSecretHash::FOR_UNROTATED_ID,
         };
         self.require_local_partition(target.partition)?;
+        let principal = session
+            .body()
+            .and_then(|body| Some(body.auth.winning_login()?.value.as_ref()?.principal.clone()));
+        let listing = detach_entry(&mut session).zip(principal);
         let is_foreign = instance_ids.exporting_cluster != instance_ids.importing_cluster;
         if is_foreign {
             let Some(recognized) =
@@ -122,6 +127,9 @@ impl SessionRequestService {
         } else {
             self.import_session(target, record, session, options, deadline).await
         };
+        if let Some((entry, principal)) = listing.filter(|_| result.is_ok()) {
+            Box::pin(self.coordinator.list_imported_session(&principal, &entry, deadline)).await?;
+        }
         match result {
             Ok(_) if record.is_tombstone => response.tombstones += 1,
             Ok(committed) => self.add_record_to_import_counts(key, committed.dot.is_some(), response).await?,

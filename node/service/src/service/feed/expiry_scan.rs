@@ -84,7 +84,7 @@ impl SessionRequestService {
         let horizon_ms = scan.next_expiry_at_ms;
         let mut check_record = |key: Key, state: &Bytes| {
             let view = SessionView::open(state, &self.coordinator.decode_limits).ok();
-            if let Some(view) = view.filter(|view| view.namespace() == namespace) {
+            if let Some(view) = view.filter(|view| view.namespace() == namespace && !key.is_list_shard()) {
                 scan.record_expiry_status(expiry_status(key, &view, reported_until, until));
             }
         };

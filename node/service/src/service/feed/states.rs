@@ -248,7 +248,7 @@ async fn report_record(
 ) -> Result<(), Failure> {
     let coordinator = &outbox.service.coordinator;
     let view = outbox.open(&record)?;
-    if view.namespace() != outbox.filter.namespace {
+    if view.namespace() != outbox.filter.namespace || key.is_list_shard() {
         return Ok(());
     }
     if outbox.is_global(partition) {

@@ -207,7 +207,8 @@ impl FeedWatcher {
         };
         match &mut self.mode {
             _ if outbox.is_global(write.partition) => report_global_write(outbox, write).await,
-            _ if outbox.filter.session_key.is_some_and(|key| key != write.key) => {}
+            _ if write.key.is_list_shard()
+                || outbox.filter.session_key.is_some_and(|key| key != write.key) => {}
             Mode::States(states) => states.report_write(outbox, write, &view).await?,
             Mode::Events(expiries) => {
                 expiries.report_predecessor(outbox, write, &view).await;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::RequestMethod;
-use sojourn_model::command::{Command, RedisKeyAction, RedisKeyWrite};
+use sojourn_model::command::{RedisKeyAction, RedisKeyWrite};
 use sojourn_model::directory::period;
 use sojourn_model::internal::ttl_refresh::may_be_refreshed_lazily;
 use sojourn_model::session::{Key, SessionView};
@@ -265,7 +265,7 @@ impl RedisFastPathContext<'_> {
             };
             let applied = service.apply_write(
                 key,
-                &Command::WriteRedisKey(write),
+                &service.to_command(write),
                 &self.policy,
                 &self.partition_ownership,
                 unacknowledged,

@@ -62,7 +62,7 @@ impl RedisKeyService {
         let mut after = None;
         while self.partition_owner(partition, 0) == PartitionOwner::ThisNode {
             let page = self.coordinator.engine.scan(partition, after, RECORDS_PER_SCAN_PAGE).await?;
-            for (key, record) in &page {
+            for (key, record) in page.iter().filter(|(key, _)| key.is_session()) {
                 self.apply_logouts_to_long_ttl_key(*key, record, checked_links).await?;
             }
             let Some((last, _)) = page.last() else { break };

@@ -252,6 +252,7 @@ impl RedisKeyService {
     ) -> Result<usize, Failure> {
         let record_view = SessionView::open(record, &self.coordinator.decode_limits)?;
         if record_view.namespace() != namespace
+            || record_key.is_list_shard()
             || !matches!(
                 self.coordinator.load_key_status(record_key, record, policy, now_ms).await?,
                 RedisKeyStatus::Live { .. }

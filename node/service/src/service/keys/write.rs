@@ -6,6 +6,7 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::{Command, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite};
 use sojourn_model::internal::carry_over::recreate_as_rewrite;
+use sojourn_model::internal::early_collection::date_key_creation;
 use sojourn_model::internal::late_delete::NO_LOGOUT_RULE_CODE;
 use sojourn_model::internal::versions::NEVER_RULE_CODE;
 use sojourn_model::session::{Dot, Key, Partition, SessionView};
@@ -250,6 +251,13 @@ impl RedisKeyService {
                     .take_auth_state()
                     .is_ok_and(|login| login.is_some_and(|login| !login.principal.is_empty()))
         })
+    }
+
+    pub(super) fn to_command(&self, mut write: RedisKeyWrite) -> Command {
+        if self.coordinator.engine.is_upgrade_finalized() {
+            date_key_creation(&mut write);
+        }
+        Command::WriteRedisKey(write)
     }
 
     /// Returns the command to use instead of one that recreates a flushed key. The engine knows nothing about flushes.

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize};
 
 use parking_lot::Mutex;
 use sojourn_base::env::{Clock, Environment};
-use sojourn_model::internal::is_older_than_retention;
 use sojourn_model::session::hlc::timestamp_from_wall_ms;
 use sojourn_model::session::{DecodeLimits, Hlc, Partition, Session};
 use sojourn_model::validate::replicated::newest_hlc;
@@ -62,8 +61,8 @@ impl Engine {
         let StoredLogSummary { block_sizes, next_block_number, highest_timestamp, local_records } =
             StoredLogSummary::scan_and_delete_corrupt_blocks(&*store)?;
         let data_loss = detect_data_loss(&*store, &block_sizes)?;
-        let has_lost_records = data_loss == Some(DataLoss::UnknownRecords);
-        let partition_states = load_partitions(&*store, &config, &*env.clock, has_lost_records)?;
+        let record_loss = data_loss.filter(|loss| *loss != DataLoss::LogBlocks);
+        let partition_states = load_partitions(&*store, &config, &*env.clock, record_loss)?;
         let logout_and_policy_change_filter = partition_states
             .last()
             .map(|global| global.state.lock().init_logout_and_policy_change_filter())
@@ -72,16 +71,14 @@ impl Engine {
         let latest_wall_ms_before_startup =
             record_startup_time(&*store, env.clock.wall_ms(), highest_timestamp >> 16)?;
         let incarnation = advance_incarnation(&*store, &env.rng)?;
-        // This matters only if a peer later reveals that the disk is an old snapshot. Peers may then have
-        // deleted tombstones that the snapshot never received.
-        let is_outdated = is_older_than_retention(latest_wall_ms_before_startup, env.clock.wall_ms());
         let shared = EngineShared {
             rollback_detector: DiskRollbackDetector::new(
                 DiskHighWaterMark {
                     incarnation: earlier_incarnation,
                     first_unsynced_block: next_block_number,
                 },
-                is_outdated,
+                latest_wall_ms_before_startup,
+                env.clock.wall_ms(),
                 rollback,
             ),
             logout_and_policy_change_filter,
@@ -101,6 +98,7 @@ impl Engine {
             serving_majority: Mutex::default(),
             tombstone_collection_until_ms: AtomicU64::new(u64::MAX),
             logouts_applied_until_ms: AtomicU64::new(0),
+            renamed_keys_ended_until_ms: AtomicU64::new(0),
             redated_record_count: AtomicU64::new(0),
             resource_usage: Default::default(),
             are_sweeps_hurried: Default::default(),
@@ -147,7 +145,7 @@ impl Engine {
                 .keys()
                 .filter(|block| !sojourn_model::injected_bug!(ReplayDropsLastBlock) || Some(*block) != last)
                 .copied(),
-            has_lost_records,
+            record_loss,
         )?;
         shared.resume_incomplete_records()?;
         Ok(Arc::new(Self { shared: Arc::new(shared) }))
@@ -182,7 +180,7 @@ fn load_partitions(
     store: &dyn Store,
     config: &EngineConfig,
     clock: &dyn Clock,
-    has_lost_records: bool,
+    record_loss: Option<DataLoss>,
 ) -> Result<Vec<SharedPartitionState>, EngineError> {
     let range = PartitionKey::range_of_all_partitions();
     let count = config.partitions().count();
@@ -223,9 +221,9 @@ fn load_partitions(
             metadata.writes_awaiting_log_entries.reset_arrival_deadlines(clock.monotonic());
         }
     }
-    for (partition, slot) in config.partitions().zip(&mut stored).filter(|_| has_lost_records) {
-        let is_too_old =
-            |session: &Session| is_older_than_retention(newest_hlc(session) >> 16, clock.wall_ms());
+    for (partition, slot) in config.partitions().zip(&mut stored) {
+        let Some(loss) = record_loss else { break };
+        let is_too_old = |session: &Session| loss.withholds(newest_hlc(session) >> 16, clock.wall_ms());
         *slot = StoredPartition::StoredOnThisNode(Box::new(rebuild_partition_metadata(
             store, partition, is_too_old,
         )?));

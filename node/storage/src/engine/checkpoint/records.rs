@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use sojourn_model::session::codec::excerpt;
-use sojourn_model::session::{Partition, Session, SessionView};
+use sojourn_model::session::{Partition, Session};
 
 use crate::engine::partition::deltas::FieldNames;
 use crate::engine::partition::{
@@ -79,16 +79,12 @@ impl EngineShared {
             *are_deltas_correct &= !self.config.verify_excerpts
                 || self.stored_record_plus_delta_equals(&store_key, &delta, record);
             batch.put(Tree::Deltas, store_key, copy_for_encryption(&delta));
-            return WrittenRecord { key, delta_fields, is_tombstone: false };
+            return WrittenRecord { key, delta_fields, is_tombstone: self.is_vacant(key, record) };
         }
         // A later read would merge an old delta into the new full copy. Removing an absent key writes nothing.
         batch.remove(Tree::Deltas, store_key.clone());
         batch.changes.push((Tree::Records, store_key, encoded_record.as_deref().map(copy_for_encryption)));
-        // Policies and principals stay cached, because requests for other sessions read them.
-        let is_tombstone = !self.is_global(key)
-            && encoded_record.is_some_and(|it| {
-                SessionView::open(&it, &self.decode_limits).is_ok_and(|view| view.has_ended())
-            });
+        let is_tombstone = encoded_record.is_some_and(|it| self.is_rarely_read(key, &it));
         WrittenRecord { key, delta_fields: None, is_tombstone }
     }
 

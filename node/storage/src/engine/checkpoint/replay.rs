@@ -1,10 +1,10 @@
 //! Replays the log at startup, by merging the entries that the last checkpoint does not include.
 
 use bytes::Bytes;
-use sojourn_model::internal::is_older_than_retention;
 use sojourn_model::internal::staged::DOT_RESERVATION;
 use sojourn_model::session::{DecodeError, Session};
 
+use super::rebuild::DataLoss;
 use super::withheld::withhold;
 use crate::engine::disk::corrupt_record_error;
 use crate::engine::error::EngineError;
@@ -21,13 +21,13 @@ impl EngineShared {
     pub(super) fn replay_log(
         &self,
         blocks: impl Iterator<Item = u64>,
-        has_lost_records: bool,
+        record_loss: Option<DataLoss>,
     ) -> Result<(), EngineError> {
         for number in blocks {
             let Some(block) = read_block(&*self.store, number)? else { continue };
             // A rebuild replays the whole log. Peers may have collected the tombstones that followed such old entries.
-            let is_too_old = has_lost_records
-                && is_older_than_retention(block.highest_timestamp >> 16, self.env.clock.wall_ms());
+            let is_too_old = record_loss
+                .is_some_and(|loss| loss.withholds(block.highest_timestamp >> 16, self.env.clock.wall_ms()));
             for entry in block.entries().map(|entry| entry.to_entry()) {
                 let (partition, cell) = self.partition_cell_for_key(&entry.key)?;
                 if is_too_old && entry.fragment == DOT_RESERVATION {

@@ -1,8 +1,10 @@
 //! Detects that a node was started from an old disk snapshot, by comparing the disk with what peers remember
 //! about it.
 
+use sojourn_model::internal::is_older_than_retention;
 use tokio::sync::watch;
 
+use super::rebuild::{DataLoss, request_rebuild_of_snapshot};
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
 use crate::store::keys::{DiskRollbackMarker, Incarnation, MetaKey, StoreKey, StoreMetadataValue};
@@ -43,18 +45,23 @@ pub(in crate::engine) struct DiskRollbackDetector {
     /// Whether the data on disk was so old at startup that peers may have deleted the tombstones written
     /// since.
     is_disk_past_tombstone_retention: bool,
+    /// Whether peers may have collected sessions that expired after the disk's last write. The disk could have a
+    /// Redis key from just before it got its TTL, so the node must replace its records with those of its peers.
+    is_disk_past_lapse_retention: bool,
     required_action_sender: watch::Sender<Option<RollbackAction>>,
 }
 
 impl DiskRollbackDetector {
     pub(super) fn new(
         disk_high_water_mark_at_startup: DiskHighWaterMark,
-        is_disk_past_tombstone_retention: bool,
+        last_used_ms: u64,
+        now_ms: u64,
         rollback: Option<RollbackAction>,
     ) -> Self {
         Self {
             disk_high_water_mark_at_startup,
-            is_disk_past_tombstone_retention,
+            is_disk_past_tombstone_retention: is_older_than_retention(last_used_ms, now_ms),
+            is_disk_past_lapse_retention: DataLoss::OldSnapshot.withholds(last_used_ms, now_ms),
             required_action_sender: watch::Sender::new(rollback),
         }
     }
@@ -112,9 +119,9 @@ impl Engine {
         }
         let detected = Some(if detector.is_disk_past_tombstone_retention {
             RollbackAction::StopNodePermanently
-        } else if remembered.incarnation >= self.shared.incarnation {
+        } else if remembered.incarnation >= self.shared.incarnation || detector.is_disk_past_lapse_retention {
             RollbackAction::RestartWithHigherIncarnation {
-                incarnation_known_to_peers: remembered.incarnation,
+                incarnation_known_to_peers: remembered.incarnation.max(self.shared.incarnation),
             }
         } else {
             RollbackAction::CatchUpFromPeers
@@ -144,7 +151,10 @@ impl Engine {
         match rollback {
             RollbackAction::CatchUpFromPeers => return Ok(()),
             RollbackAction::RestartWithHigherIncarnation { incarnation_known_to_peers } => {
-                Incarnation(incarnation_known_to_peers).put(&mut batch)
+                Incarnation(incarnation_known_to_peers).put(&mut batch);
+                if self.shared.rollback_detector.is_disk_past_lapse_retention {
+                    request_rebuild_of_snapshot(&mut batch);
+                }
             }
             RollbackAction::StopNodePermanently => {}
         }

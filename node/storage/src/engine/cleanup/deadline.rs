@@ -5,7 +5,9 @@
 
 use std::sync::atomic::Ordering;
 
-use sojourn_model::session::{Key, Session};
+use bytes::Bytes;
+use sojourn_model::internal::vacancy::{MARKER_RETENTION_MS, vacant_until_ms};
+use sojourn_model::session::{Key, Session, SessionView};
 
 use crate::engine::Engine;
 use crate::engine::shared::EngineShared;
@@ -32,6 +34,13 @@ impl Engine {
         self.shared.logouts_applied_until_ms.store(until_ms, Ordering::Relaxed);
     }
 
+    /// Unstable. Records that all nodes have written the tombstones for the Redis logouts before `until_ms`, so that
+    /// their markers may be collected.
+    #[doc(hidden)]
+    pub fn mark_renamed_keys_ended_until(&self, until_ms: u64) {
+        self.shared.renamed_keys_ended_until_ms.store(until_ms, Ordering::Relaxed);
+    }
+
     /// Unstable. Returns whether a logout that has expired at `now_ms` may still have to end a session.
     #[doc(hidden)]
     #[must_use]
@@ -47,8 +56,54 @@ impl EngineShared {
     pub(in crate::engine) fn can_delete_record(&self, key: Key, session: &Session, now_ms: u64) -> bool {
         self.has_deadline_passed_on_all_nodes(session.retained_until_ms(), now_ms)
             && self.wall_ms_if_safe_for_deletion().is_some()
-            && (!session.may_be_outlived_by_stale_copy() || self.may_collect_tombstones(now_ms))
-            && (!self.is_global(key) || self.has_applied_logouts_until(session.retained_until_ms()))
+            && (!session.needs_all_replicas_for_collection() || self.may_collect_tombstones(now_ms))
+            && (!key.is_global() || self.has_applied_logouts_until(session.retained_until_ms()))
+    }
+
+    /// Returns whether a record is an empty session list or a Redis logout's marker, and is no longer needed.
+    pub(in crate::engine) fn can_delete_vacant_record(
+        &self,
+        key: Key,
+        view: &SessionView<'_>,
+        now_ms: u64,
+    ) -> bool {
+        // A marker cannot be told from a list whose entries were erased, so both wait for the scans.
+        let has_no_effect = || {
+            view.last_seen_ms() < self.renamed_keys_ended_until_ms.load(Ordering::Relaxed)
+                || sojourn_model::injected_bug!(MarkerGoesBeforeScan)
+        };
+        self.is_old_enough_to_be_vacant(key, view.last_seen_ms(), now_ms)
+            && self.wall_ms_if_safe_for_deletion().is_some()
+            && self.may_collect_tombstones(now_ms)
+            && (key.is_list_shard() || has_no_effect())
+            && vacant_until_ms(key, view).is_some_and(|ms| self.has_deadline_passed_on_all_nodes(ms, now_ms))
+    }
+
+    /// Like [`Self::can_delete_vacant_record`], for a state that has arrived from a peer.
+    pub(in crate::engine) fn can_discard_vacant_state(&self, key: Key, state: &Session, now_ms: u64) -> bool {
+        state.body().is_some_and(|body| self.is_old_enough_to_be_vacant(key, body.last_seen_ms, now_ms))
+            && state.complete
+            && SessionView::open(&state.encode(), &self.decode_limits)
+                .is_ok_and(|view| self.can_delete_vacant_record(key, &view, now_ms))
+    }
+
+    /// Rules out most records without counting their entries.
+    fn is_old_enough_to_be_vacant(&self, key: Key, last_seen_ms: u64, now_ms: u64) -> bool {
+        !key.is_session()
+            && self.has_deadline_passed_on_all_nodes(last_seen_ms.saturating_add(MARKER_RETENTION_MS), now_ms)
+    }
+
+    pub(in crate::engine) fn is_vacant(&self, key: Key, record: &Bytes) -> bool {
+        !key.is_session()
+            && SessionView::open(record, &self.decode_limits)
+                .is_ok_and(|view| vacant_until_ms(key, &view).is_some())
+    }
+
+    /// Returns whether a record should be kept only on disk. Logouts and policies are not, because requests for
+    /// other sessions read them.
+    pub(in crate::engine) fn is_rarely_read(&self, key: Key, record: &Bytes) -> bool {
+        key.is_session() && SessionView::open(record, &self.decode_limits).is_ok_and(|view| view.has_ended())
+            || self.is_vacant(key, record)
     }
 
     fn may_collect_tombstones(&self, now_ms: u64) -> bool {

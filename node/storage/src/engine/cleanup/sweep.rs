@@ -56,7 +56,7 @@ impl EngineShared {
                     return state.advance_census(after, page, *end);
                 }
                 // These records are part of the cold usage, and are counted again below if they are still live.
-                for (_, record) in page.iter().filter(|(key, _)| !state.is_cached(key)) {
+                for (_, record) in page.iter().filter(|(key, _)| key.is_session() && !state.is_cached(key)) {
                     if let Ok(view) = SessionView::open(record, &self.decode_limits)
                         && !view.has_ended()
                     {
@@ -73,10 +73,12 @@ impl EngineShared {
                 match self.choose_sweep_action(*key, &view, now_ms) {
                     SweepAction::DeleteRecord => self.remove_expired_record(cell, *key, now_ms).await?,
                     SweepAction::CheckIdleTimeoutWithPeers => self.idle_session_queue.push(*key),
-                    SweepAction::KeepRecord if self.is_global(*key) => {}
-                    SweepAction::KeepRecord if view.has_ended() => {
+                    SweepAction::KeepRecord
+                        if view.has_ended() && key.is_session() || self.is_vacant(*key, state) =>
+                    {
                         self.with_partition_lock(cell, |state| state.evict_if_unused(key));
                     }
+                    SweepAction::KeepRecord if !key.is_session() => {}
                     SweepAction::KeepRecord => {
                         add_usage(&mut live_usage, view.namespace(), NamespaceUsage::of_record(state));
                     }
@@ -121,11 +123,14 @@ impl EngineShared {
     fn choose_sweep_action(&self, key: Key, view: &SessionView<'_>, now_ms: u64) -> SweepAction {
         let is_revoked_and_swept =
             sojourn_model::injected_bug!(RevokedIsSweptAtOnce) && view.revocation().is_some();
-        if self.can_delete_record(key, &view.without_content(), now_ms) || is_revoked_and_swept {
+        if self.can_delete_record(key, &view.without_content(), now_ms)
+            || self.can_delete_vacant_record(key, view, now_ms)
+            || is_revoked_and_swept
+        {
             SweepAction::DeleteRecord
         } else if view.has_full_session_state()
             && !view.has_ended()
-            && !self.is_global(key)
+            && key.is_session()
             && self.has_deadline_passed_on_all_nodes(view.expires_at_ms(), now_ms)
         {
             SweepAction::CheckIdleTimeoutWithPeers
@@ -168,6 +173,9 @@ impl EngineShared {
                             false,
                             ChangedRecordParts::WholeRecord,
                         );
+                        if self.is_vacant(key, &record) {
+                            return None;
+                        }
                         let expired_sessions = &self.event_counters.expired_sessions;
                         expired_sessions.fetch_add(
                             u64::from(self.is_session_content_still_stored(&record)),

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use sojourn_model::directory::decision::is_session_list;
 use sojourn_model::internal::EndingPrefix;
 use sojourn_model::internal::erasure::ERASURE_REASON;
-use sojourn_model::session::{Key, Partition, Session, SessionState, SessionValidity, SessionView};
+use sojourn_model::session::{Key, Session, SessionState, SessionValidity, SessionView};
 
 use super::key_feed::RecordKeyReceiver;
 use crate::engine::Engine;
@@ -34,7 +34,7 @@ impl Engine {
 
 impl EngineShared {
     pub(in crate::engine) fn queue_if_it_may_end_sessions(&self, key: Key, state: &Bytes) {
-        if self.is_global(key) && !is_session_list(state) {
+        if key.is_global() && !is_session_list(state) && !self.is_vacant(key, state) {
             self.ending_queue.push(key);
         }
     }
@@ -64,12 +64,8 @@ impl EngineShared {
 
     /// A patch changes only attributes, which in the global partition are a policy's.
     pub(in crate::engine) fn queue_if_patch_may_end_sessions(&self, key: Key) {
-        if self.is_global(key) {
+        if key.is_global() {
             self.ending_queue.push(key);
         }
-    }
-
-    pub(in crate::engine) fn is_global(&self, key: Key) -> bool {
-        key.partition(self.config.partition_count) == Partition::global(self.config.partition_count)
     }
 }

@@ -6,6 +6,7 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use bytes::Bytes;
+use sojourn_model::internal::vacancy::vacant_until_ms;
 use sojourn_model::session::{DecodeLimits, Key, SessionView};
 
 use super::PartitionState;
@@ -110,6 +111,11 @@ impl ColdRecords {
         let (due_ms, may_be_live) = match open_view(record) {
             None => (0, true),
             Some(view) if view.has_ended() => (self.add_tombstone(&view), false),
+            Some(view) if !key.is_session() => {
+                let vacant_until_ms = vacant_until_ms(*key, &view);
+                self.tombstone_count += u64::from(vacant_until_ms.is_some());
+                (vacant_until_ms.unwrap_or(u64::MAX).min(view.expires_at_ms()), key.is_global())
+            }
             Some(view) => {
                 add_usage(&mut self.live_usage, view.namespace(), NamespaceUsage::of_record(record));
                 (view.expires_at_ms(), true)
@@ -144,7 +150,10 @@ impl ColdRecords {
         }
         match open_view(record) {
             None => {}
-            Some(view) if view.has_ended() => self.tombstone_count = self.tombstone_count.saturating_sub(1),
+            Some(view) if view.has_ended() || vacant_until_ms(*key, &view).is_some() => {
+                self.tombstone_count = self.tombstone_count.saturating_sub(1);
+            }
+            Some(_) if !key.is_session() => {}
             Some(view) => {
                 subtract_usage(&mut self.live_usage, view.namespace(), NamespaceUsage::of_record(record))
             }

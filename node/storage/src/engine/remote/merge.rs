@@ -61,6 +61,7 @@ impl EngineShared {
         // Do not recreate a record that the sweep may already have deleted. An existing record is always
         // merged, because the incoming state may be a revocation.
         match existing {
+            None if self.can_discard_vacant_state(key, &other, now_ms) => Ok(MergeOutcome::RetentionExpired),
             None if self.can_delete_record(key, &other, now_ms) => {
                 self.record_discarded_state(partition, key, &other);
                 Ok(MergeOutcome::RetentionExpired)

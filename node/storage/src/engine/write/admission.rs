@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use sojourn_model::command::{Command, RedisKeyAction};
-use sojourn_model::session::{Partition, Session};
+use sojourn_model::session::{Key, Session};
 
 use super::pacing::Pace;
 use crate::engine::Engine;
@@ -80,19 +80,15 @@ impl EngineShared {
     }
 
     /// Returns whether `command` can be admitted without waiting.
-    pub(super) fn may_write_now(&self, partition: Partition, command: &Command) -> bool {
-        self.has_write_capacity(self.classify_local_write(partition, command))
-            && self.remaining_throttle_time(partition, command).is_none()
+    pub(super) fn may_write_now(&self, key: Key, command: &Command) -> bool {
+        self.has_write_capacity(Self::classify_local_write(key, command))
+            && self.remaining_throttle_time(key, command).is_none()
     }
 
     /// Waits until `command` can be admitted. Fails if the engine does not accept writes.
-    pub(super) async fn wait_until_may_write(
-        &self,
-        partition: Partition,
-        command: &Command,
-    ) -> Result<(), EngineError> {
-        self.wait_while_throttled(partition, command).await;
-        self.wait_for_capacity(self.classify_local_write(partition, command)).await
+    pub(super) async fn wait_until_may_write(&self, key: Key, command: &Command) -> Result<(), EngineError> {
+        self.wait_while_throttled(key, command).await;
+        self.wait_for_capacity(Self::classify_local_write(key, command)).await
     }
 
     /// A prepared write was admitted already, and blocks its key. It waits only as long as a replicated one.
@@ -101,9 +97,9 @@ impl EngineShared {
             .await
     }
 
-    fn classify_local_write(&self, partition: Partition, command: &Command) -> WriteClass {
+    fn classify_local_write(key: Key, command: &Command) -> WriteClass {
         match command {
-            _ if self.is_urgent(partition, command) => WriteClass::Urgent,
+            _ if Self::is_urgent(key, command) => WriteClass::Urgent,
             Command::Touch => WriteClass::Touch,
             Command::Update(update) if update.changes.is_empty() => WriteClass::Touch,
             Command::WriteRedisKey(write) if write.changes.is_empty() => WriteClass::Touch,
@@ -112,12 +108,16 @@ impl EngineShared {
     }
 
     /// Returns whether `command` may be part of a logout, which backpressure on other writes must not delay.
-    pub(super) fn is_urgent(&self, partition: Partition, command: &Command) -> bool {
+    pub(super) fn is_urgent(key: Key, command: &Command) -> bool {
         match command {
             Command::Revoke { .. } => true,
             Command::Merge(state) if state.body().is_none() => true,
             Command::WriteRedisKey(write) => matches!(write.action, RedisKeyAction::Delete { .. }),
-            _ => partition == Partition::global(self.config.partition_count),
+            // A logout removes its session from the list before it responds.
+            Command::Update(update) if key.is_list_shard() => {
+                update.changes.change_sets.iter().all(|set| set.add.is_empty())
+            }
+            _ => key.is_global(),
         }
     }
 

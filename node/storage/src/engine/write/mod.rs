@@ -22,9 +22,7 @@ use bytes::Bytes;
 use sojourn_base::telemetry::TraceParent;
 use sojourn_model::command::{Command, Reply};
 use sojourn_model::session::codec::is_revocation;
-use sojourn_model::session::{
-    Dot, Key, Partition, SessionIdSecretHash, SessionLimits, SessionView, VersionVector,
-};
+use sojourn_model::session::{Dot, Key, SessionIdSecretHash, SessionLimits, SessionView, VersionVector};
 
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
@@ -111,8 +109,8 @@ impl Engine {
         options: &ExecuteOptions,
     ) -> Result<CommittedWrite, EngineError> {
         let shared = &self.shared;
-        let (partition, cell) = shared.partition_cell_for_key(&key)?;
-        shared.wait_until_may_write(partition, &command).await?;
+        let (_, cell) = shared.partition_cell_for_key(&key)?;
+        shared.wait_until_may_write(key, &command).await?;
         let mut loaded = None;
         let (committed, block) = loop {
             match shared.with_partition_lock(cell, |state| {
@@ -124,7 +122,7 @@ impl Engine {
                 }
             }
         };
-        shared.run_post_commit_tasks(partition, cell, &command, &committed);
+        shared.run_post_commit_tasks(key, cell, &command, &committed);
         // A command that changed nothing may rely on an earlier write that is not durable yet, so it waits
         // for that write. Touches, replay marks and lapses skip this wait.
         match (block, &command) {
@@ -153,8 +151,8 @@ impl Engine {
         options: &ExecuteOptions,
     ) -> Option<(CommittedWrite, Option<u64>)> {
         let shared = &self.shared;
-        let (partition, cell) = shared.partition_cell_for_key(&key).ok()?;
-        if !shared.may_write_now(partition, command) {
+        let (_, cell) = shared.partition_cell_for_key(&key).ok()?;
+        if !shared.may_write_now(key, command) {
             return None;
         }
         let attempt = shared
@@ -172,7 +170,7 @@ impl Engine {
         if block.is_none() && !can_acknowledge() {
             return None;
         }
-        shared.run_post_commit_tasks(partition, cell, command, &committed);
+        shared.run_post_commit_tasks(key, cell, command, &committed);
         Some((committed, block))
     }
 
@@ -230,15 +228,14 @@ impl EngineShared {
     /// waiters, and evicts records if the cache is over its limit.
     fn run_post_commit_tasks(
         &self,
-        partition: Partition,
+        key: Key,
         cell: &SharedPartitionState,
         command: &Command,
         committed: &CommittedWrite,
     ) {
-        if committed.dot.is_some() {
+        if committed.dot.is_some() && key.is_session() {
+            let partition = key.partition(self.config.partition_count);
             match command {
-                // The global partition stores principals and policies, which do not count as sessions.
-                _ if partition == Partition::global(self.config.partition_count) => {}
                 Command::Create(create) => {
                     let bytes = committed.state.len() as u64;
                     self.namespace_usage_tracker.lock().add_session(partition, &create.namespace, bytes);

@@ -67,7 +67,7 @@ impl EngineShared {
             return Ok(false);
         }
         let mut session = self.decode_stored_session(&record)?;
-        let kept = if self.is_global(key) { login_history::writes_to_keep(&session) } else { Vec::new() };
+        let kept = if key.is_session() { Vec::new() } else { login_history::writes_to_keep(&session) };
         let Some(fragment) = session
             .prune(|dot| !kept.contains(&dot) && partition.received_dots.has_applied_all_up_to(dot, now_ms))
         else {

@@ -1,4 +1,4 @@
-//! Drops an erased principal's data from a record of the global partition, even if that record has expired.
+//! Drops an erased principal's data from a session list or a logout record, even if that record has expired.
 
 use bytes::Bytes;
 use sojourn_model::internal::erasure::redaction::Redaction;

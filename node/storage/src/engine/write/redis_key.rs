@@ -68,7 +68,7 @@ impl Engine {
     /// Prepares for another attempt at a Redis write. Waits while the disk or a replica in this region is too
     /// far behind, and then loads the record into the cache.
     pub async fn prepare_redis_write(&self, key: Key, command: &Command) -> Result<(), EngineError> {
-        self.shared.wait_until_may_write(self.partition_for_key(&key), command).await?;
+        self.shared.wait_until_may_write(key, command).await?;
         // In a full cache, evicting now would start a checkpoint, which could remove this record before every
         // attempt. The write evicts instead.
         self.shared.read_into_cache(key, false).await.map(drop)
@@ -107,8 +107,8 @@ impl EngineShared {
         lease_expires_at: Duration,
         run: impl Fn(&mut PartitionState, PendingWrite<'_>) -> Result<T, EngineError>,
     ) -> Result<Option<T>, EngineError> {
-        let (partition, cell) = self.partition_cell_for_key(&key)?;
-        if !self.may_write_now(partition, command) {
+        let (_, cell) = self.partition_cell_for_key(&key)?;
+        if !self.may_write_now(key, command) {
             return Ok(None);
         }
         self.with_partition_lock(cell, |state| {

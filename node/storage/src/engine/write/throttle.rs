@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use sojourn_model::command::Command;
-use sojourn_model::session::Partition;
+use sojourn_model::session::Key;
 
 use crate::engine::Engine;
 use crate::engine::shared::EngineShared;
@@ -27,13 +27,9 @@ impl Engine {
 
 impl EngineShared {
     /// Returns how much longer `command` must wait, or `None` if it is not throttled.
-    pub(super) fn remaining_throttle_time(
-        &self,
-        partition: Partition,
-        command: &Command,
-    ) -> Option<Duration> {
+    pub(super) fn remaining_throttle_time(&self, key: Key, command: &Command) -> Option<Duration> {
         let until_us = self.write_throttle.throttled_until_us.load(Ordering::Relaxed);
-        if until_us == 0 || self.is_urgent(partition, command) {
+        if until_us == 0 || Self::is_urgent(key, command) {
             return None;
         }
         Duration::from_micros(until_us)
@@ -41,8 +37,8 @@ impl EngineShared {
             .filter(|remaining| !remaining.is_zero())
     }
 
-    pub(super) async fn wait_while_throttled(&self, partition: Partition, command: &Command) {
-        if self.remaining_throttle_time(partition, command).is_none() {
+    pub(super) async fn wait_while_throttled(&self, key: Key, command: &Command) {
+        if self.remaining_throttle_time(key, command).is_none() {
             return;
         }
         self.event_counters.throttled_writes.fetch_add(1, Ordering::Relaxed);
@@ -50,7 +46,7 @@ impl EngineShared {
         loop {
             // Create the future before checking, so that a release in between is not missed.
             let released = self.write_throttle.throttling_ended_notify.notified();
-            let Some(remaining) = self.remaining_throttle_time(partition, command) else { return };
+            let Some(remaining) = self.remaining_throttle_time(key, command) else { return };
             // A released writer proceeds even if the throttle is set again. Otherwise, newer writers could
             // starve it.
             if tokio::time::timeout(remaining, released).await.is_ok() {

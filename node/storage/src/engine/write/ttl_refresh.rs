@@ -28,10 +28,10 @@ impl Engine {
         else {
             return false;
         };
-        let Ok((partition, cell)) = shared.partition_cell_for_key(&key) else { return false };
+        let Ok((_, cell)) = shared.partition_cell_for_key(&key) else { return false };
         let is_refresh = write.changes.is_empty();
         let mut command = Command::WriteRedisKey(write);
-        if !is_refresh || !shared.may_write_now(partition, &command) {
+        if !is_refresh || !shared.may_write_now(key, &command) {
             return false;
         }
         let spread_ms = shared.config.clock_spread_max_ms();

@@ -17,6 +17,7 @@ use sojourn_model::internal::erasure::redaction::{Redaction, read_listed_entries
 use sojourn_model::internal::erasure::{
     ERASURE_REASON, Erasure, changes_to_replace_name, hash_principal, read_list_keys,
 };
+use sojourn_model::internal::list_shard::ListId;
 use sojourn_model::session::{Key, Session};
 use sojourn_proto::directory::v1 as pb;
 use sojourn_storage::engine::Durability;
@@ -56,7 +57,7 @@ impl RequestCoordinator {
         let list = self.list_of(name);
         let started_ms = self.engine.trusted_wall_ms()?;
         let earlier = self.load_principal(list, PrincipalDataToLoad::Logouts).await.unwrap_or_default();
-        let listed = self.load_principal(list, PrincipalDataToLoad::SessionList).await.unwrap_or_default();
+        let listed = self.load_reachable_list(list, deadline).await.unwrap_or_default();
         let lists = self.find_all_list_keys(name, started_ms).await;
         let logout_record = |at_ms| {
             let (list_key, expires_at_ms) = list.current_record_key_and_expiry_ms(at_ms);
@@ -97,7 +98,8 @@ impl RequestCoordinator {
             sessions_ended =
                 self.end_logged_out_sessions(name, &entries, ERASURE_REASON, started_ms, deadline).await;
             // The console's history should not have to wait for the sweep, which repeats whatever fails here.
-            for key in list.record_keys(started_ms) {
+            let shards = self.read_local_shards(ListId::of(list)).await.unwrap_or_default();
+            for key in list.record_keys(started_ms).chain(shards.into_iter().map(|(key, _)| key)) {
                 let _ = self
                     .engine
                     .redact(key, &Redaction { until_ms: id.written_ms, ..Redaction::default() })
@@ -134,8 +136,22 @@ impl RequestCoordinator {
         &self,
         logouts: &Session,
     ) -> Result<Vec<Key>, Failure> {
-        let lists = self.load_global_records(read_list_keys(logouts)).await?;
+        let mut lists = self.load_global_records(read_list_keys(logouts)).await?;
+        if let Some(erasure) = Erasure::from_record(logouts) {
+            lists.extend(
+                self.load_shards_of_erased_principal(&erasure).await?.into_iter().map(|(_, shard)| shard),
+            );
+        }
         Ok(lists.iter().flat_map(read_listed_entries).map(|entry| entry.key).collect())
+    }
+
+    async fn load_shards_of_erased_principal(
+        &self,
+        erasure: &Erasure,
+    ) -> Result<Vec<(Key, Session)>, Failure> {
+        let list = self.principals_and_policies.list_id_from_hash(&erasure.principal_hash);
+        let shards = self.read_local_shards(list).await?.into_iter();
+        shards.map(|(key, shard)| Ok((key, Session::decode(&shard, &self.decode_limits)?))).collect()
     }
 
     /// Returns how far the clocks of two nodes can differ.

@@ -1,4 +1,4 @@
-//! The part of a sweep that drops names and list entries from the global partition.
+//! The part of a sweep that drops names and list entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,52 +19,75 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct RedactionTargets {
-    principal_hashes: BTreeSet<[u8; 32]>,
+    erasures_by_principal: BTreeMap<[u8; 32], Erasure>,
     erasures_by_list: BTreeMap<Key, Erasure>,
 }
 
 impl RedactionTargets {
     pub(super) fn add(&mut self, erasure: Erasure, logouts: &Session) {
-        self.principal_hashes.insert(erasure.principal_hash);
+        let latest = self.erasures_by_principal.entry(erasure.principal_hash).or_insert(erasure);
+        latest.at_ms = latest.at_ms.max(erasure.at_ms);
         self.erasures_by_list.extend(read_list_keys(logouts).into_iter().map(|key| (key, erasure)));
     }
 }
 
 impl RequestCoordinator {
-    pub(super) async fn redact_global_records(
+    pub(super) async fn redact_lists_and_logouts(
         &self,
         targets: &RedactionTargets,
         kind: SweepKind,
         until_ms: u64,
     ) -> Result<(), Failure> {
-        let mut scan = RecordScan::new(self, self.policy_and_principal_partition());
         let mut outcome = Ok(());
+        for erasure in targets.erasures_by_principal.values() {
+            for (key, shard) in self.load_shards_of_erased_principal(erasure).await? {
+                outcome = outcome.and(self.redact_record(key, &shard, Some(erasure), kind, until_ms).await);
+            }
+            tokio::task::yield_now().await;
+        }
+        let mut scan = RecordScan::new(self, self.policy_and_principal_partition());
         while let Some((key, record)) = scan.next().await? {
             let record = Session::decode(&record, &self.decode_limits)?;
-            let is_erased =
-                |name| targets.principal_hashes.contains(&hash_principal(&record.birth.namespace, name));
-            let mut redaction = Redaction { until_ms, ..Redaction::default() };
-            if let Some(erasure) = targets.erasures_by_list.get(&key) {
-                let restored: BTreeSet<Key> = Principal::restored_sessions(&record).collect();
-                for entry in read_listed_entries(&record).filter(|entry| entry.login_ms <= until_ms) {
-                    let may_arrive_later = kind == SweepKind::Provisional || restored.contains(&entry.key);
-                    match self.is_erased_entry(&entry, erasure, may_arrive_later).await {
-                        Ok(is_erased) => redaction.listed_entries.extend(is_erased.then_some(entry)),
-                        Err(failure) => outcome = Err(failure),
-                    }
-                }
-            } else if !read_names(&record).any(is_erased) {
-                continue;
-            }
-            if redaction.applies_to(&record) {
-                outcome = outcome.and(self.engine.redact(key, &redaction).await.map_err(Failure::from));
-                tokio::time::sleep(WRITE_PAUSE).await;
+            let is_erased = |name| {
+                targets.erasures_by_principal.contains_key(&hash_principal(&record.birth.namespace, name))
+            };
+            let list_erasure = targets.erasures_by_list.get(&key);
+            if list_erasure.is_some() || read_names(&record).any(is_erased) {
+                outcome = outcome.and(self.redact_record(key, &record, list_erasure, kind, until_ms).await);
             }
         }
         // The caches keep a record's previous state until its next read.
         for list in targets.erasures_by_list.keys() {
             self.principals_and_policies.evict_from_caches(*list);
             self.principals_and_policies.evict_from_caches(logout_record_key(*list));
+        }
+        outcome
+    }
+
+    /// `list_erasure` is set if the record is a list of an erased principal.
+    async fn redact_record(
+        &self,
+        key: Key,
+        record: &Session,
+        list_erasure: Option<&Erasure>,
+        kind: SweepKind,
+        until_ms: u64,
+    ) -> Result<(), Failure> {
+        let mut outcome = Ok(());
+        let mut redaction = Redaction { until_ms, ..Redaction::default() };
+        if let Some(erasure) = list_erasure {
+            let restored: BTreeSet<Key> = Principal::restored_sessions(record).collect();
+            for entry in read_listed_entries(record).filter(|entry| entry.login_ms <= until_ms) {
+                let may_arrive_later = kind == SweepKind::Provisional || restored.contains(&entry.key);
+                match self.is_erased_entry(&entry, erasure, may_arrive_later).await {
+                    Ok(is_erased) => redaction.listed_entries.extend(is_erased.then_some(entry)),
+                    Err(failure) => outcome = Err(failure),
+                }
+            }
+        }
+        if redaction.applies_to(record) {
+            outcome = outcome.and(self.engine.redact(key, &redaction).await.map_err(Failure::from));
+            tokio::time::sleep(WRITE_PAUSE).await;
         }
         outcome
     }

@@ -51,7 +51,7 @@ impl RequestCoordinator {
             self.read_principal_hashes(state)
                 .is_ok_and(|hashes| hashes.iter().any(|it| pending.contains_key(it)))
         });
-        outcome.and(self.redact_global_records(&unredacted, kind, until_ms).await)?;
+        outcome.and(self.redact_lists_and_logouts(&unredacted, kind, until_ms).await)?;
         sojourn_base::info!(principals = pending.len(), ?kind, "swept the data of erased principals");
         Ok(())
     }

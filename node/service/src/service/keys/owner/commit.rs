@@ -118,7 +118,7 @@ impl RedisKeyService {
             let is_logout = deletes_key(&write) && !renamed_keys.contains(key);
             let logged_out_record = is_logout.then(|| record.clone());
             logins.ended.extend(ended_login.map(|auth| EndedLogin { key: *key, auth, logged_out_record }));
-            commands.push((*key, Command::WriteRedisKey(write)));
+            commands.push((*key, self.to_command(write)));
         }
         if has_login && policy.rejects_excess_logins() {
             // The user's next login may be checked at any member. This key is in the partition of the session lists.

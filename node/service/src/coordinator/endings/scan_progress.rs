@@ -1,0 +1,55 @@
+//! Tells the engine when the markers of Redis logouts are no longer needed.
+//!
+//! A marker ends the keys to which its session was concurrently renamed. A scan that begins while all replicas have
+//! each other's writes gives those keys their own tombstones. Each node scans only some partitions, so all must report.
+
+use std::collections::BTreeSet;
+
+use sojourn_base::status::Failure;
+use sojourn_membership::NodeState;
+use sojourn_model::command::Create;
+use sojourn_model::directory::NamespacePolicy;
+use sojourn_model::internal::scan_progress::{changes_to_report_scan, scanned_by_all_since_ms};
+use sojourn_model::session::{ReplicaId, Session, SessionLimits};
+
+use crate::coordinator::{RequestCoordinator, ResolvedWriteOptions};
+use crate::service::INTERNAL_NAMESPACE;
+
+/// The proof that all replicas have each other's writes is up to an hour old. The second hour covers clock skew.
+const PROOF_AGE_MS_MAX: u64 = 2 * 3_600_000;
+
+impl RequestCoordinator {
+    pub(super) async fn report_complete_scan(&self, started_ms: u64) -> Result<(), Failure> {
+        // A crash must not lose a tombstone that the report vouches for.
+        self.engine.wait_until_log_synced().await?;
+        let key = self.principals_and_policies.scan_progress_key;
+        let record = self.load_global_record(key).await?;
+        let changes = changes_to_report_scan(
+            record.as_ref(),
+            self.router.local_replica(),
+            started_ms,
+            &self.scanning_nodes(),
+        );
+        let limits = SessionLimits::for_policies_and_principals().without_size_limits();
+        let create = Create {
+            changes,
+            ..NamespacePolicy::default().to_create_command(INTERNAL_NAMESPACE.into(), &limits)
+        };
+        let options =
+            ResolvedWriteOptions { session_limits: Some(limits.into()), ..ResolvedWriteOptions::default() };
+        self.upsert_principal_or_policy(key, create, options, self.default_deadline()).await.map(drop)
+    }
+
+    pub(super) fn apply_scan_progress(&self, record: &Session) {
+        let since_ms = scanned_by_all_since_ms(record, &self.scanning_nodes()).min(self.env.clock.wall_ms());
+        self.engine.mark_renamed_keys_ended_until(since_ms.saturating_sub(PROOF_AGE_MS_MAX));
+    }
+
+    fn scanning_nodes(&self) -> BTreeSet<ReplicaId> {
+        let membership = self.router.membership();
+        let nodes = membership.nodes.values();
+        let scanning =
+            nodes.filter(|node| node.state == NodeState::Active || membership.serves_traffic(node.replica));
+        scanning.map(|node| node.replica).collect()
+    }
+}
