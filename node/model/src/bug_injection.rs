@@ -179,12 +179,15 @@ injected_bugs! {
         // Adoption and restores.
         AdoptionMissesNamespaceLogout "adoption-misses-namespace-logout" "A session without a login proof counts as created at the switch, so it escapes an earlier namespace logout (G2).",
         RestoreSparesAdoptedSessions "restore-spares-adopted-sessions" "A restore takes an adoption for a new login, and exempts it from the backup's global logouts (G2).",
-        // Session lists and early collection.
+        // Session lists, early collection and shrinking sets.
         ListOmitsOtherNodes "list-omits-other-nodes" "A session list lacks the shards of partitions that other nodes store (G12).",
-        LiveSessionIsUnlisted "live-session-is-unlisted" "The cleanup of a session list removes the entry of a live session (G8).",
+        LiveSessionIsUnlisted "live-session-is-unlisted" "The cleanup of a session list removes the entry of a live session (G12).",
         ShortenedKeyIsCollected "shortened-key-is-collected" "A Redis key whose TTL was shortened is collected while a backup's copy is still live (G12).",
-        CreationIsNotDated "creation-is-not-dated" "A new Redis key gets a lower generation than a collected one, and loses to a replica's old record (G6).",
+        CreationIsNotDated "creation-is-not-dated" "A new Redis key gets no dated generation, so its record stays for months after it has expired (G8).",
         MarkerGoesBeforeScan "marker-goes-before-scan" "The marker of a Redis logout is collected before the renamed keys have their tombstones (G2).",
+        VacantShardIsNotAttached "vacant-shard-is-not-attached" "A member is added to an empty shard while another region detaches that shard (G6).",
+        // Marked attempts.
+        FirstAttemptNeedsNoLease "first-attempt-needs-no-lease" "A node that resumes applies a first attempt whose retry it has missed (G6).",
         // Joining nodes.
         NewcomerLinksEarly "newcomer-links-early" "A new node opens links before it knows its region, so its in-sync set ignores them (I17).",
         NewcomerStaysUnknown "newcomer-stays-unknown" "A node that the Raft leader cannot reach keeps rejecting a new neighbor (G7).",

@@ -86,7 +86,23 @@ async fn active_session_stays_valid_and_listed_until_its_final_logout() {
         redis.assert_replies(&[(&touch, "0"), (&format!("GET {KEY}"), "nil")]).await;
         clock.advance_days(30);
     }
-    wait_until("all session records are removed", async || node.status().await.unwrap().sessions == 0).await;
+    advance_days_until_record_count(&node, &clock, 0).await;
+}
+
+/// Some records are kept for a time after a daily pass has changed them, whenever that was.
+async fn advance_days_until_record_count(node: &TestNode, clock: &AdvanceableClock, count: u64) {
+    wait_until("the other records are removed", async || {
+        clock.advance_days(1);
+        has_record_count(node, count).await
+    })
+    .await;
+}
+
+/// Ignores up to two permanent records in the global partition, such as that of the daily pass.
+async fn has_record_count(node: &TestNode, count: u64) -> bool {
+    let status = node.status().await.unwrap();
+    let global = status.digests.iter().max_by_key(|it| it.partition).unwrap().records;
+    global <= 2 && status.sessions == count + global
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,7 +117,7 @@ async fn tombstones_are_kept_for_90_days() {
     clock.advance_days(80);
     assert_eq!(redis.run_inline("DEL sess:deleted0000000000000000000000000").await, "1");
     clock.advance_days(89);
-    wait_until("the idle record is removed", async || node.status().await.unwrap().sessions == 1).await;
+    wait_until("the idle record is removed", async || has_record_count(&node, 1).await).await;
     redis
         .assert_replies(&[
             ("SET sess:deleted0000000000000000000000000 late", "OK"),
@@ -109,7 +125,7 @@ async fn tombstones_are_kept_for_90_days() {
         ])
         .await;
     clock.advance_days(2);
-    wait_until("both records are removed", async || node.status().await.unwrap().sessions == 0).await;
+    wait_until("both records are removed", async || has_record_count(&node, 0).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,7 +159,7 @@ async fn key_without_ttl_stays_logged_out_after_the_logout_record_expires() {
     };
     assert!(has_tombstone().await);
     clock.advance_days(400);
-    wait_until("only the plain key is left", async || node.status().await.unwrap().sessions == 1).await;
+    advance_days_until_record_count(&node, &clock, 1).await;
     redis.assert_replies(&[(&format!("GET {KEY}"), "nil"), ("GET plain", "v"), ("TTL plain", "-1")]).await;
 }
 
@@ -168,12 +184,7 @@ async fn daily_pass_frees_a_flushed_key_without_ttl() {
     redis.assert_replies(&[("SET plain v", "OK"), ("FLUSHDB", "OK")]).await;
     start_daily_pass(&mut redis).await;
     assert_eq!(redis.run_inline("GET plain").await, "nil");
-    // The record is kept for 90 days after the pass has expired it, whenever that was.
-    wait_until("only the record of the flush is left", async || {
-        clock.advance_days(1);
-        node.status().await.unwrap().sessions == 1
-    })
-    .await;
+    advance_days_until_record_count(&node, &clock, 0).await;
 }
 
 /// Creates a sorted set with 16 shards.

@@ -92,7 +92,7 @@ async fn verify_detects_swapped_file_missing_file_and_modified_manifest() {
     let [first, second] = [(); 2].map(|()| PathBuf::from(backups.create_backup(&cluster)));
     let verify = ["restore", &backups.path("all"), "--verify"];
     let verified = backups.run_with_key_json(&cluster, &verify);
-    assert_eq!(verified["backups"][1]["records"], 2, "{verified}");
+    assert_eq!(verified["backups"][1]["records"], 1, "{verified}");
     assert!(verified["backups"][0]["logouts_until_ms"].is_u64(), "{verified}");
 
     std::fs::copy(second.join("shop.sojourn"), first.join("shop.sojourn")).unwrap();
@@ -100,7 +100,7 @@ async fn verify_detects_swapped_file_missing_file_and_modified_manifest() {
     std::fs::remove_file(first.join("shop.sojourn")).unwrap();
     assert!(backups.run_with_key(&cluster, &verify).contains("cannot read"));
     let manifest = std::fs::read_to_string(first.join("manifest.json")).unwrap();
-    std::fs::write(first.join("manifest.json"), manifest.replace("\"records\": 2", "\"records\": 3"))
+    std::fs::write(first.join("manifest.json"), manifest.replace("\"records\": 1", "\"records\": 2"))
         .unwrap();
     assert!(backups.run_with_key(&cluster, &verify).contains("the manifest was modified"));
 }

@@ -101,13 +101,13 @@ async fn import_into_new_cluster_replicates_to_every_region() {
             us.update("shop", &session.id, Changes::new().set("later", "x")).await.unwrap();
         }
     });
-    // The export contains the 30 live sessions, the policy and the principal.
-    assert_eq!(record_count(&chunks), 32);
+    // The export contains the policy and the 30 live sessions, which carry their list entries.
+    assert_eq!(record_count(&chunks), 31);
 
     let new = Cluster::start_in(data_dir_with_same_key(&old), "eu,us,ap", 1);
     let clients = [new.client("eu").await, new.client("us").await, new.client("ap").await];
     let import_result = import_all(&clients[1], &chunks).await;
-    assert_eq!(import_result, ImportResponse { merged: 32, ..Default::default() });
+    assert_eq!(import_result, ImportResponse { merged: 31, ..Default::default() });
     for client in &clients {
         for (number, session) in sessions.iter().enumerate() {
             eventually("the session replicates to every region", || async {
@@ -142,7 +142,7 @@ async fn import_into_new_cluster_replicates_to_every_region() {
         .unwrap();
     clients[0].revoke("shop", &sessions[1].id, "logout").await.unwrap();
     let again = import_all(&clients[0], &chunks).await;
-    assert_eq!((again.merged, again.ended, again.unchanged), (0, 1, 31));
+    assert_eq!((again.merged, again.ended, again.unchanged), (0, 1, 30));
     assert!(is_revoked(&clients[0], &sessions[1]).await);
     let read = clients[0].get("shop", &sessions[0].id).await.unwrap().session;
     assert_eq!((read.text("number"), read.counter("visits")), (Some("new"), 14));
@@ -154,7 +154,7 @@ async fn import_into_new_cluster_replicates_to_every_region() {
     import_all(&clients[0], &chunks).await;
     assert!(is_revoked(&clients[0], &sessions[2]).await);
     let totals = clients[1].status(&new.addresses("us")[0], false).await.unwrap();
-    assert_eq!(totals.imported_records_total, 32);
+    assert_eq!(totals.imported_records_total, 31);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -169,10 +169,7 @@ async fn import_into_same_cluster_preserves_later_writes_and_logouts() {
             .await;
     }
     let chunks = export_all(&eu).await;
-    eventually("the export includes the principal record", || async {
-        record_count(&export_all(&eu).await) == 3
-    })
-    .await;
+    assert_eq!(record_count(&chunks), 2);
     us.update("shop", &live.id, Changes::new().add("visits", 5).set("number", "new")).await.unwrap();
     us.revoke("shop", &ended.id, "logout").await.unwrap();
     eventually("the revocation replicates to `eu`", || async { is_revoked(&eu, &ended).await }).await;
@@ -227,7 +224,7 @@ async fn cli_exports_and_imports_encrypted_file() {
         |file: &str, key: &str| cluster.cli_output(&["namespace", "import", file, "--key-file", key]);
     let json = |text: String| serde_json::from_str::<BTreeMap<String, serde_json::Value>>(&text).unwrap();
     let done = json(import(&file, &key));
-    assert_eq!((done["unchanged"].as_u64(), done["refused"].as_u64()), (Some(2), Some(0)), "{done:?}");
+    assert_eq!((done["unchanged"].as_u64(), done["refused"].as_u64()), (Some(1), Some(0)), "{done:?}");
 
     let again = cluster.cli_output(&["namespace", "export", "shop", "-o", &file, "--key-file", &key]);
     assert!(again.contains("cannot write"), "an existing file must not be overwritten: {again}");

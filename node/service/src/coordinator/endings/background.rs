@@ -232,11 +232,8 @@ impl RequestCoordinator {
                 if !key.is_session() {
                     let is_first_replica =
                         |key| self.rank_in_region(self.engine.partition_for_key(&key)) == Some(0);
-                    if scan.tidies_lists
-                        && is_session_list(record)
-                        && self.tidy_list(*key, record, is_first_replica).await?
-                    {
-                        tokio::time::sleep(TOMBSTONE_PAUSE).await;
+                    if scan.tidies_lists && is_session_list(record) {
+                        self.tidy_list(*key, record, is_first_replica).await?;
                     }
                 } else if rank == 0 {
                     self.scan_record(*key, record, scan).await?;

@@ -13,7 +13,7 @@ use sojourn_model::directory::period::PrincipalRecordLocator;
 use sojourn_model::directory::{NamespacePolicy, Principal};
 use sojourn_model::internal::list_shard::ListId;
 use sojourn_model::session::Key;
-use sojourn_replication::NearestRecords;
+use sojourn_replication::internal::NearestRecords;
 
 use super::PrincipalDataToLoad;
 use super::records::is_needed_for_session;

@@ -161,14 +161,13 @@ impl RequestCoordinator {
         }
     }
 
-    /// Removes the entries of ended sessions in the partitions for which `is_responsible` is true. Returns whether
-    /// there were any.
+    /// Removes the entries of ended sessions in the partitions for which `is_responsible` is true.
     pub(in crate::coordinator) async fn tidy_list(
         &self,
         key: Key,
         record: &Bytes,
         is_responsible: impl Fn(Key) -> bool,
-    ) -> Result<bool, Failure> {
+    ) -> Result<(), Failure> {
         let now_ms = self.engine.trusted_wall_ms()?;
         let list = Principal::decode_filtered(record, |listed| is_responsible(listed.session_key))?;
         let mut ended = Vec::new();
@@ -180,8 +179,9 @@ impl RequestCoordinator {
         }
         if !ended.is_empty() {
             self.remove_from_record(key, &ended, self.default_deadline()).await;
+            tokio::task::yield_now().await;
         }
-        Ok(!ended.is_empty())
+        Ok(())
     }
 
     /// Judges a session that this node stores by its record alone.
