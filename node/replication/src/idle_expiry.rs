@@ -7,7 +7,9 @@ use sojourn_membership::{Membership, MembershipWatch};
 use sojourn_model::session::{Key, Partition, ReplicaId};
 
 use super::Consistency;
-use super::fetch::{KEYS_PER_FETCH_MAX, PeerRecord, group_keys_by_partition, read_from_quorum};
+use super::fetch::{
+    KEYS_PER_FETCH_MAX, PeerRecord, group_keys_by_partition, has_former_replica, read_from_quorum,
+};
 use super::replica::Replica;
 
 /// Returns whether this node (`me`) is responsible for expiring the idle sessions of `partition`. The replica
@@ -22,7 +24,7 @@ fn is_responsible_for_idle_expiry(membership: &Membership, me: ReplicaId, partit
 /// of sessions that it expired.
 ///
 /// Only a partition's replica with the lowest ID does this, so keys in other partitions are skipped. A batch
-/// of keys is also skipped if any replica does not respond within `timeout`.
+/// of keys is also skipped if any replica does not respond within `timeout`, or if a former replica may still have a touch.
 ///
 /// `fetch_heads` queries one replica. It returns the version of the newest partition assignment that the
 /// replica knows, and the replica's metadata for each session.
@@ -37,6 +39,11 @@ pub async fn expire_idle_sessions<FetchFuture: Future<Output = Option<(u64, Vec<
     let mut expired_count = 0;
     let by_partition = group_keys_by_partition(membership, keys);
     for (partition, keys) in &by_partition {
+        if !is_responsible_for_idle_expiry(&membership.borrow(), me, *partition)
+            || has_former_replica(membership, me, keys[0], &fetch_heads).await
+        {
+            continue;
+        }
         for keys in keys.chunks(KEYS_PER_FETCH_MAX) {
             // Check before every batch, because the layout may change during the fetches.
             if !is_responsible_for_idle_expiry(&membership.borrow(), me, *partition) {

@@ -10,4 +10,5 @@ pub use crate::driver::commits::{
     CommitKeys, CommitObserver, CommitOutcome, CommitWatch, INTENT_BYTES_MAX, StagedKeys,
 };
 pub use crate::driver::redis_peers::{NEIGHBOR_WAIT_MAX, NeighborUpdateError, Receipt, RedisPeerHandler};
+pub use crate::fetch::NearestRecords;
 pub use crate::neighbor_update::{NeighborUpdate, SubscriptionChange, SubscriptionKind};

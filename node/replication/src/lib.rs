@@ -61,8 +61,6 @@ pub use driver::{
     authenticate_calling_node, build_caller_identity, build_hello_frame, check_hello,
     repair_incomplete_records_in_partition,
 };
-#[doc(hidden)]
-pub use fetch::NearestRecords;
 pub use fetch::{
     FetchError, FetchScope, PeerRecord, RECORDS_REPAIRED_PER_FETCH_MAX, ReadQuorumNotReached,
     decode_fetch_response, group_keys_by_partition, read_from_quorum, repair_lost_or_incomplete_records,

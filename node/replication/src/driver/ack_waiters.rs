@@ -29,11 +29,20 @@ pub enum RegionAck {
     TimedOut,
 }
 
+/// Which members must have the writes.
+#[derive(Clone, Copy)]
+pub(super) enum AckCondition {
+    /// All of them, without a failover since this status, under which the first write was made.
+    AllWithoutFailover(FailoverStatus),
+    All,
+    /// One besides this node, if there is one.
+    One,
+}
+
 /// Writes that may not be acknowledged to their client yet.
 pub(super) struct AwaitedWrites {
     writes: Vec<(Partition, u64)>,
-    /// The status under which the first write was made.
-    failover_status: FailoverStatus,
+    condition: AckCondition,
     started_at: Duration,
     deadline: Duration,
     /// The write that was still unacknowledged at the last check.
@@ -43,13 +52,13 @@ pub(super) struct AwaitedWrites {
 impl AwaitedWrites {
     pub(super) fn new(
         writes: Vec<(Partition, u64)>,
-        failover_status: FailoverStatus,
+        condition: AckCondition,
         started_at: Duration,
         timeout: Duration,
     ) -> Self {
         Self {
             writes,
-            failover_status,
+            condition,
             started_at,
             deadline: started_at.saturating_add(timeout),
             blocking_write: None,
@@ -65,9 +74,16 @@ impl AwaitedWrites {
             if !status.is_replicated {
                 ack = RegionAck::OnlyLocal;
             }
-            now < status.replication_wait_deadline
+            let has_enough_copies = matches!(self.condition, AckCondition::One) && status.is_replicated;
+            now < status.replication_wait_deadline && !has_enough_copies
         });
-        match self.failover_status.has_failed_over(now, core.in_sync().failover_status()) {
+        let has_failed_over = match self.condition {
+            AckCondition::AllWithoutFailover(status) => {
+                status.has_failed_over(now, core.in_sync().failover_status())
+            }
+            AckCondition::All | AckCondition::One => Some(false),
+        };
+        match has_failed_over {
             Some(true) => Some(RegionAck::FailedOver),
             Some(false) if self.blocking_write.is_none() => Some(ack),
             _ => (now >= self.deadline).then_some(RegionAck::TimedOut),

@@ -1,18 +1,20 @@
 //! Sends record fetch requests to other replicas.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
-use sojourn_model::session::{Key, ReplicaId};
+use sojourn_model::session::{Key, Partition, ReplicaId};
 use sojourn_proto::replication::v1 as pb;
+use sojourn_storage::internal::PREVIOUS_DATA_FORMAT;
 
 use super::{Replication, ReplicationContext};
 use crate::Consistency;
 use crate::fetch::{
     FetchError, FetchScope, NearestRecords, PeerRecord, ReadQuorumNotReached, Source, decode_fetch_response,
-    read_from_nearest, read_from_quorum, replicas_nearest_first,
+    has_former_replica, read_from_nearest, read_from_quorum, replicas_nearest_first,
 };
 use crate::reachability::await_replica_response;
 
@@ -21,7 +23,7 @@ impl Replication {
     #[doc(hidden)]
     #[must_use]
     pub fn unrecoverable_record_count(&self) -> u64 {
-        self.context.unrecoverable_record_count.load(std::sync::atomic::Ordering::Relaxed)
+        self.context.unrecoverable_record_count.load(Ordering::Relaxed)
     }
 
     /// Fetches a record from enough replicas to satisfy the consistency `level`, counting this node as one of
@@ -78,6 +80,20 @@ impl Replication {
         read_from_nearest(keys.into_iter().map(sources_of).collect(), timeout, hedge_delay, fetch).await
     }
 
+    /// Unstable. Returns whether the current replicas of `key` are the only nodes that can have writes to it.
+    #[doc(hidden)]
+    pub async fn has_settled_replicas(&self, key: Key) -> bool {
+        let shared = &self.context;
+        let me = shared.local_origin.replica;
+        let partition = shared.partition_for_key(key);
+        let membership = shared.membership();
+        let is_replica = replicas_nearest_first(&membership, me, partition).contains(&me);
+        let fetch_heads = |node, keys: Vec<Key>| async move { shared.fetch_heads(node, &keys).await };
+        membership.layout.next.is_none()
+            && (is_replica || !shared.local_replica.is_kept(partition))
+            && !has_former_replica(&shared.membership, me, key, fetch_heads).await
+    }
+
     /// Fetches a record from every other replica of its partition, in all regions. The result is `None` for
     /// each replica that fails or does not respond in time.
     pub async fn fetch_from_all_replicas(&self, key: Key) -> Vec<(ReplicaId, Option<PeerRecord>)> {
@@ -93,7 +109,42 @@ impl Replication {
     }
 }
 
+/// The nodes that have reported, under one layout version, that they have no data of a partition.
+#[derive(Default)]
+pub(super) struct NodesWithoutPartitions {
+    layout_version: u64,
+    reported: BTreeSet<(ReplicaId, Partition)>,
+}
+
 impl ReplicationContext {
+    /// Fetches the metadata of records of one partition. A node that is no replica and has no data of that partition is
+    /// asked only once per layout, so its later failures delay nothing.
+    pub(super) async fn fetch_heads(&self, from: ReplicaId, keys: &[Key]) -> Option<(u64, Vec<PeerRecord>)> {
+        let partition = self.partition_for_key(*keys.first()?);
+        let membership = self.membership();
+        let version = membership.layout.newest_version();
+        if membership.layout.replicas_for_writes(partition)?.values().flatten().any(|it| *it == from) {
+            return self.fetch_from_replica(from, keys, FetchScope::Head).await.ok();
+        }
+        let is_reported = {
+            let mut nodes = self.nodes_without_partitions.lock();
+            if nodes.layout_version != version {
+                *nodes = NodesWithoutPartitions { layout_version: version, reported: BTreeSet::new() };
+            }
+            nodes.reported.contains(&(from, partition))
+        };
+        // Nodes of earlier releases cannot report this.
+        if is_reported || self.required_data_format.load(Ordering::Acquire) <= PREVIOUS_DATA_FORMAT {
+            return Some((version, Vec::new()));
+        }
+        let (known_version, heads) = self.fetch_from_replica(from, keys, FetchScope::Head).await.ok()?;
+        let mut nodes = self.nodes_without_partitions.lock();
+        if known_version == nodes.layout_version && heads.iter().all(|head| head.held_in_part) {
+            nodes.reported.insert((from, partition));
+        }
+        Some((known_version, heads))
+    }
+
     /// Fetches records from one replica. Returns the version of the newest layout (assignment of partitions
     /// to nodes) that the replica knows, and one result per key, in order.
     pub(crate) async fn fetch_from_replica(

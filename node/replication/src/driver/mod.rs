@@ -122,6 +122,7 @@ pub(crate) struct ReplicationContext {
     /// Whether an operator has accepted the loss of what no reachable replica has.
     pub(crate) may_rebuild_alone: AtomicBool,
     unrecoverable_record_count: AtomicU64,
+    nodes_without_partitions: Mutex<fetching::NodesWithoutPartitions>,
     pub(crate) broadcast_queues: super::broadcast::BroadcastQueues,
     pub(crate) shutdown_token: CancellationToken,
     /// Sends flush requests to the task that pushes writes to peers. Each request is a one-shot sender, which
@@ -252,6 +253,7 @@ impl Replication {
             is_rebuilding: AtomicBool::new(false),
             may_rebuild_alone: AtomicBool::new(false),
             unrecoverable_record_count: AtomicU64::new(0),
+            nodes_without_partitions: Mutex::default(),
             required_data_format: AtomicU32::new(sojourn_storage::internal::PREVIOUS_DATA_FORMAT),
             broadcast_queues: super::broadcast::BroadcastQueues::new(),
             shutdown_token: CancellationToken::new(),

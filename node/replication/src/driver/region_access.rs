@@ -6,7 +6,7 @@ use parking_lot::RwLockReadGuard;
 use sojourn_model::session::{Partition, ReplicaId};
 use tokio::sync::futures::Notified;
 
-use super::ack_waiters::{AwaitedWrites, RegionAck};
+use super::ack_waiters::{AckCondition, AwaitedWrites, RegionAck};
 use super::{Replication, ReplicationContext};
 use crate::core::{Event, FailoverStatus};
 use crate::region::{LEASE_RENEWAL_LEAD_TIME, PartitionOwnershipView};
@@ -58,7 +58,24 @@ impl Replication {
         failover_status: FailoverStatus,
         timeout: Duration,
     ) -> RegionAck {
-        self.context.wait_for_region(writes, failover_status, timeout).await
+        self.context.wait_for_region(writes, AckCondition::AllWithoutFailover(failover_status), timeout).await
+    }
+
+    /// Unstable. Waits until another in-sync replica of this region has a write of this node, if there is such a
+    /// replica. Returns `false` after `timeout`.
+    #[doc(hidden)]
+    pub async fn wait_for_second_copy(&self, partition: Partition, seq: u64, timeout: Duration) -> bool {
+        self.context.wait_for_region(vec![(partition, seq)], AckCondition::One, timeout).await
+            != RegionAck::TimedOut
+    }
+
+    /// Unstable. Waits until the in-sync replicas of this region have these writes of this node, for at most `timeout`.
+    #[doc(hidden)]
+    pub async fn wait_for_all_copies(&self, writes: Vec<(Partition, u64)>, timeout: Duration) {
+        // Ticks are too far apart for a short timeout.
+        let _ =
+            tokio::time::timeout(timeout, self.context.wait_for_region(writes, AckCondition::All, timeout))
+                .await;
     }
 }
 
@@ -66,13 +83,13 @@ impl ReplicationContext {
     pub(super) async fn wait_for_region(
         &self,
         writes: Vec<(Partition, u64)>,
-        failover_status: FailoverStatus,
+        condition: AckCondition,
         timeout: Duration,
     ) -> RegionAck {
         let mut result = {
             let mut state = self.state.lock();
             let now = self.env.clock.monotonic();
-            state.await_acks(AwaitedWrites::new(writes, failover_status, now, timeout), true, now)
+            state.await_acks(AwaitedWrites::new(writes, condition, now, timeout), true, now)
         };
         if let Ok(ack) = result.try_recv() {
             return ack;

@@ -77,7 +77,7 @@ impl ReplicationContext {
             let timeout = Duration::from_millis(self.config.fetch_timeout_ms);
             let fetch_heads = |replica, keys: Vec<Key>| {
                 let shared = &self;
-                async move { shared.fetch_from_replica(replica, &keys, FetchScope::Head).await.ok() }
+                async move { shared.fetch_heads(replica, &keys).await }
             };
             expire_idle_sessions(&*self.local_replica, &self.membership, me, keys, timeout, fetch_heads)
                 .await;

@@ -1,5 +1,6 @@
 //! Fetches individual records from other replicas, and serves such requests from peers.
 
+mod former_replicas;
 mod nearest;
 mod order;
 mod partial_records;
@@ -12,6 +13,7 @@ use sojourn_proto::replication::v1 as pb;
 use sojourn_storage::engine::WritesInPeerRecords;
 use tonic::Status;
 
+pub(crate) use former_replicas::has_former_replica;
 pub use nearest::NearestRecords;
 pub(crate) use nearest::{Source, read_from_nearest};
 pub use order::{group_keys_by_partition, replicas_nearest_first};
@@ -50,7 +52,8 @@ pub struct PeerRecord {
     /// writes beyond this version vector.
     pub seen: VersionVector,
     /// Whether the record may exist even though the replica did not return it. This happens if the replica
-    /// has only some of its writes, may have missed it, or left it out to limit the response size.
+    /// has only some of its writes, may have missed it, or left it out to limit the response size. In a response to a
+    /// request for metadata, it shows that the node has no data of the partition.
     pub held_in_part: bool,
 }
 
@@ -142,6 +145,7 @@ pub async fn serve_fetch_request(
             FetchScope::State => replica.read(key).await?,
             FetchScope::Head => RecordWithVersionVectors {
                 state: replica.head(key).await?,
+                held_in_part: !replica.is_kept(key.partition(partition_count)),
                 ..RecordWithVersionVectors::default()
             },
         };

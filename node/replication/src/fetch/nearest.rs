@@ -122,6 +122,7 @@ mod tests {
 
     /// Reads the keys 0 to 5, of which the even ones exist. Replicas 1 to 3 have two thirds each, and 4 has all but is
     /// remote. Returns the result, the replicas that were asked, and the time taken.
+    #[allow(clippy::disallowed_methods, reason = "the runtime's clock is paused")]
     async fn read(silent: &[u16], records_per_response_max: usize) -> (NearestRecords, Vec<u16>, Duration) {
         let sources = (0..6).map(|number| {
             let local =

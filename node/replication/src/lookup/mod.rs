@@ -50,6 +50,9 @@ const RATE_LIMIT_BURST_SECONDS: u64 = 1;
 /// The maximum number of concurrent lookup requests to one replica.
 const CONCURRENT_REQUESTS_PER_REPLICA_MAX: usize = 8;
 
+/// How long after a layout change lookups ask all nodes. A former replica needs far less to pass on its last writes.
+const HANDOVER_PERIOD: Duration = Duration::from_secs(30);
+
 /// Looks up sessions on other replicas before this node reports them as unknown or expired. Concurrent
 /// lookups of the same ID are shared, and new lookups are rate limited.
 pub struct RemoteSessionLookupService {
@@ -67,6 +70,8 @@ struct LookupServiceState {
     redis_rate_limiter: RateLimiter,
     lookups_per_second_max: u32,
     replica_queues: BTreeMap<ReplicaId, ReplicaLookupQueue>,
+    /// The layout's version, and when a lookup first used it.
+    layout_since: Option<(u64, Duration)>,
 }
 
 /// The lookups that are waiting to be sent to one replica, and the number of tasks that send them.
@@ -107,6 +112,7 @@ impl RemoteSessionLookupService {
             redis_rate_limiter: RateLimiter::default(),
             lookups_per_second_max,
             replica_queues: BTreeMap::new(),
+            layout_since: None,
         };
         Arc::new(Self { local_replica, peer_client, membership, env, state: Mutex::new(state) })
     }
@@ -143,7 +149,16 @@ impl RemoteSessionLookupService {
             return Err(LookupMiss::Everywhere);
         }
         let lookup = self.join_or_start_lookup_within_limits(id)?;
-        let outcome = lookup.wait_until_validity_is_known(timeout, &mut denial, check_denial).await;
+        let mut outcome = lookup.wait_until_validity_is_known(timeout, &mut denial, check_denial).await;
+        // The session exists, but not with this ID. A node that has just been isolated may still have rotated it.
+        if outcome == Err(LookupMiss::Everywhere)
+            && id.1 != SessionIdSecretHash::FOR_UNROTATED_ID
+            && denial.idle_from_ms.is_none()
+            && let progress = lookup.progress.borrow()
+            && progress.merged_record_count > 0
+        {
+            outcome = Err(progress.response_tracker.outcome_requiring_all_replicas());
+        }
         let outcome = outcome.map_err(|miss| self.exclude_up_to_date_regions(miss, partition, denial));
         // Cache only a definite miss. A region that did not respond may still have the session.
         if outcome == Err(LookupMiss::Everywhere) {
@@ -199,8 +214,11 @@ impl RemoteSessionLookupService {
         is_rate_limited: bool,
     ) -> Arc<InFlightSessionLookup> {
         let reachable = self.peer_client.round_trips();
-        let (partition, response_tracker) =
+        let (partition, mut response_tracker) =
             self.new_response_tracker(lookup_key.0, |replica| reachable.contains_key(&replica));
+        if is_rate_limited && self.is_layout_recent() {
+            response_tracker.add_other_nodes(reachable.keys().copied());
+        }
         let replicas_to_query: Vec<ReplicaId> = response_tracker.pending_replicas().collect();
         let progress = watch::Sender::new(LookupProgress { response_tracker, merged_record_count: 0 });
         let lookup = Arc::new(InFlightSessionLookup { lookup_key, partition, progress });
@@ -231,6 +249,14 @@ impl RemoteSessionLookupService {
             }
         }
         lookup
+    }
+
+    fn is_layout_recent(&self) -> bool {
+        let version = self.membership.borrow().layout.version;
+        let now = self.env.clock.monotonic();
+        let layout_since = &mut self.state.lock().layout_since;
+        layout_since.take_if(|(known, _)| *known != version);
+        now < layout_since.get_or_insert((version, now)).1 + HANDOVER_PERIOD
     }
 
     /// Returns the key's partition, and a new tracker for the responses of that partition's replicas.

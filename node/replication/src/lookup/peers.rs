@@ -53,6 +53,12 @@ impl RemoteSessionLookupClient for Replication {
         let fetched = self.context.fetch_from_replica(from, keys, FetchScope::State).await;
         let fetched = fetched
             .inspect_err(|error| sojourn_base::debug!(peer = %from, %error, "lookup on a peer failed"));
-        fetched.ok().map(|(_, fetched)| fetched)
+        let (layout_version, mut records) = fetched.ok()?;
+        // A missing record may be on new replicas that this node does not know yet. It is asked for again.
+        if layout_version > self.context.membership.borrow().layout.newest_version() {
+            records.iter().find(|record| record.state.is_some())?;
+            records.iter_mut().for_each(|record| record.held_in_part = record.state.is_none());
+        }
+        Some(records)
     }
 }

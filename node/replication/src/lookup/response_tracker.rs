@@ -2,7 +2,7 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sojourn_model::placement::Layout;
 use sojourn_model::session::{Partition, ReplicaId};
@@ -44,6 +44,8 @@ enum QueryState {
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaResponseTracker {
     query_states_by_region: BTreeMap<String, BTreeMap<ReplicaId, QueryState>>,
+    /// The nodes that may be former replicas, and have not responded. Their failures do not affect the outcome.
+    pending_other_nodes: BTreeSet<ReplicaId>,
 }
 
 impl ReplicaResponseTracker {
@@ -69,7 +71,14 @@ impl ReplicaResponseTracker {
         let replicas = replicas.filter(|(region, replicas)| serves(region) && !replicas.is_empty());
         let regions =
             replicas.map(|(region, replicas)| (region.clone(), replicas.iter().map(initial_state).collect()));
-        Self { query_states_by_region: regions.collect() }
+        Self { query_states_by_region: regions.collect(), pending_other_nodes: BTreeSet::new() }
+    }
+
+    /// Also waits for those of `nodes` that are no replicas.
+    pub(super) fn add_other_nodes(&mut self, nodes: impl Iterator<Item = ReplicaId>) {
+        let is_replica =
+            |node: &ReplicaId| self.query_states_by_region.values().any(|it| it.contains_key(node));
+        self.pending_other_nodes = nodes.filter(|node| !is_replica(node)).collect();
     }
 
     /// Returns the result of a lookup in which no replica was queried, so that every region is still
@@ -82,11 +91,14 @@ impl ReplicaResponseTracker {
     /// Returns the replicas that have not responded yet.
     pub fn pending_replicas(&self) -> impl Iterator<Item = ReplicaId> {
         let replicas = self.query_states_by_region.values().flatten();
-        replicas.filter(|(_, state)| **state == QueryState::Pending).map(|(replica, _)| *replica)
+        let pending =
+            replicas.filter(|(_, state)| **state == QueryState::Pending).map(|(replica, _)| replica);
+        pending.chain(&self.pending_other_nodes).copied()
     }
 
     /// Records the outcome of the query to `replica`. `has_responded` is `false` if the query failed.
     pub fn record_response(&mut self, replica: ReplicaId, has_responded: bool) {
+        self.pending_other_nodes.remove(&replica);
         let outcome = if has_responded { QueryState::Responded } else { QueryState::Failed };
         let state = self.query_states_by_region.values_mut().find_map(|region| region.get_mut(&replica));
         if let Some(state) = state {
@@ -107,11 +119,19 @@ impl ReplicaResponseTracker {
     pub fn outcome_so_far(&self) -> LookupMiss {
         // One response is not enough while another replica of the region is pending, because only that
         // replica may have the session. Nor is a minority enough, because the others may be serving without it.
-        let is_checked = |region: &BTreeMap<ReplicaId, QueryState>| {
+        self.outcome_given(|region| {
             let count = |state: QueryState| region.values().filter(|it| **it == state).count();
             count(QueryState::Responded) >= count(QueryState::Failed) && count(QueryState::Pending) == 0
                 || sojourn_model::injected_bug!(SilenceIsADenial)
-        };
+        })
+    }
+
+    /// Like [`Self::outcome_so_far`], for a write that any single replica may have.
+    pub(super) fn outcome_requiring_all_replicas(&self) -> LookupMiss {
+        self.outcome_given(|region| region.values().all(|state| *state == QueryState::Responded))
+    }
+
+    fn outcome_given(&self, is_checked: impl Fn(&BTreeMap<ReplicaId, QueryState>) -> bool) -> LookupMiss {
         let unchecked = self.query_states_by_region.iter().filter(|(_, region)| !is_checked(region));
         let unchecked: Vec<String> = unchecked.map(|(name, _)| name.clone()).collect();
         if unchecked.is_empty() { LookupMiss::Everywhere } else { LookupMiss::Unasked(unchecked) }
@@ -189,6 +209,19 @@ mod tests {
         assert_eq!(poll.miss_reason_if_finished(), Some(unchecked_regions(&["eu"])));
         poll.record_response(ReplicaId(2), true);
         assert_eq!(poll.miss_reason_if_finished(), Some(LookupMiss::Everywhere));
+    }
+
+    #[test]
+    fn other_nodes_are_awaited_but_may_fail() {
+        let mut poll = new_poll(&[2]);
+        poll.add_other_nodes([1, 2, 3, 9].map(ReplicaId).into_iter());
+        assert_eq!(poll.pending_replicas().collect::<Vec<_>>(), [3, 4, 9].map(ReplicaId));
+        poll.record_response(ReplicaId(3), true);
+        poll.record_response(ReplicaId(4), true);
+        assert_eq!(poll.miss_reason_if_finished(), None);
+        poll.record_response(ReplicaId(9), false);
+        assert_eq!(poll.miss_reason_if_finished(), Some(LookupMiss::Everywhere));
+        assert_eq!(poll.outcome_requiring_all_replicas(), unchecked_regions(&["eu"]));
     }
 
     #[test]

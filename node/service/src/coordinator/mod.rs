@@ -227,7 +227,7 @@ impl RequestCoordinator {
         Partition::global(self.partition_count)
     }
 
-    fn default_deadline(&self) -> Deadline {
+    pub(crate) fn default_deadline(&self) -> Deadline {
         Deadline::after(None, &self.config, &*self.env.clock)
     }
 

@@ -35,7 +35,7 @@ impl SessionRequestService {
         wait: RequestWaitReason,
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
-        match (wait, &request.operation) {
+        let response = match (wait, &request.operation) {
             (RequestWaitReason::CoordinatorMustWait(target_session, wait), Ok(operation)) => {
                 self.run_on_coordinator(
                     RequestContext { namespace, target_session, operation },
@@ -46,7 +46,11 @@ impl SessionRequestService {
                 .await
             }
             _ => Box::pin(self.route_request(namespace, request, id_options, deadline)).await,
+        }?;
+        if request.is_logged_in_afterward() == Some(true) {
+            Box::pin(self.wait_until_login_is_listed(namespace, &response, deadline)).await;
         }
+        Ok(response)
     }
 
     /// Runs a request on this node, or forwards it if this node does not serve the partition or is still
@@ -232,25 +236,7 @@ impl SessionRequestService {
         }
     }
 
-    /// Runs a create or rotate operation, and returns `new_session_id` in the response. If the operation
-    /// fails after its write was applied, the ID is returned in the error instead.
-    async fn run_operation_with_new_session_id(
-        &self,
-        context: RequestContext<'_>,
-        new_session_id: String,
-        id_options: &IdOptions,
-        deadline: Deadline,
-    ) -> Result<SessionResponse, Failure> {
-        match self
-            .run_on_coordinator(context, coordinator::WaitReason::AdmissionControl, id_options, deadline)
-            .await
-        {
-            Ok(response) => Ok(SessionResponse { new_session_id, ..response }),
-            Err(failure) => Err(failure.with_new_session_id(&new_session_id)),
-        }
-    }
-
-    async fn run_on_coordinator(
+    pub(super) async fn run_on_coordinator(
         &self,
         context: RequestContext<'_>,
         wait: coordinator::WaitReason,

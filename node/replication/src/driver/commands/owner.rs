@@ -10,6 +10,7 @@ use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::frame::Kind;
 
 use super::{ExecutedCommands, ReceivedCommands, RedisCommandHandler};
+use crate::driver::ack_waiters::AckCondition;
 use crate::driver::ack_waiters::{AwaitedWrites, RegionAck};
 use crate::driver::outgoing::PeerSendQueueItem;
 use crate::driver::{Replication, ReplicationContext, ReplicationDriverState};
@@ -79,7 +80,12 @@ impl ReplicationContext {
             let request = pb::ReceiptRequest { batch_id, forwarder: forwarder.0.into(), dots };
             state.enqueue_on_link(witness, PeerSendQueueItem::Frame(Kind::ReceiptRequest(request)));
         }
-        let awaited = AwaitedWrites::new(executed.writes, executed.failover_status, now, executed.timeout);
+        let awaited = AwaitedWrites::new(
+            executed.writes,
+            AckCondition::AllWithoutFailover(executed.failover_status),
+            now,
+            executed.timeout,
+        );
         let ack = state.await_acks(awaited, !has_witnesses, now);
         let send_verdict = async move {
             let is_acknowledged = (executed.acknowledge)(ack.await.unwrap_or(RegionAck::TimedOut)).await;

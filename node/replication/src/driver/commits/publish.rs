@@ -11,6 +11,7 @@ use sojourn_storage::internal::PublishOptions;
 
 use crate::commit::{Intent, Publisher, StagedWrite};
 use crate::driver::ReplicationContext;
+use crate::driver::ack_waiters::AckCondition;
 use crate::driver::ack_waiters::RegionAck;
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -100,7 +101,7 @@ impl ReplicationContext {
         loop {
             let status = self.partition_ownership.owners_and_leases.read().failover_status();
             let writes = published.iter().map(|(_, partition, dot)| (*partition, dot.seq)).collect();
-            match self.wait_for_region(writes, status, ACK_TIMEOUT).await {
+            match self.wait_for_region(writes, AckCondition::AllWithoutFailover(status), ACK_TIMEOUT).await {
                 RegionAck::Replicated => return true,
                 RegionAck::OnlyLocal => return false,
                 RegionAck::FailedOver | RegionAck::TimedOut => tokio::time::sleep(RETRY_DELAY).await,
