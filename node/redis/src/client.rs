@@ -33,6 +33,7 @@ use super::neighbors::NeighborState;
 use super::protocol::{CommandLimits, Reply};
 use super::rules::CurrentRules;
 use super::script::{ScriptCache, ScriptConcurrencyLimiter};
+use super::sparse_collections::SparseCollections;
 use super::stats::ServerInfoStats;
 use super::unfinished_logouts::UnfinishedLogouts;
 use super::usage::{UsageGathering, WriteSampler};
@@ -73,6 +74,7 @@ pub(super) struct SharedServerState {
     pub(super) announcements: Mutex<AnnouncementSchedule>,
     pub(super) neighbors: NeighborState,
     pub(super) unfinished_logouts: UnfinishedLogouts,
+    pub(super) sparse_collections: SparseCollections,
 }
 
 impl SharedServerState {
@@ -237,6 +239,9 @@ impl ClientContext {
         }
         for name in effects.deleted_keys {
             shared.key_event_notifier.emit_del_event(self.namespace(), self.selected_database, &name);
+        }
+        for name in effects.sparse_collections {
+            shared.sparse_collections.add(self.selected_database, name);
         }
         for (name, at_ms) in effects.expiring_keys {
             shared.key_event_notifier.track_expiry(self.selected_database, name, at_ms);

@@ -9,6 +9,7 @@
 //! | `protocol` | Parses commands and encodes replies. |
 //! | `commands` | Implements the commands. |
 //! | `client`, `sharded_command`, `unfinished_logouts` | Run commands as transactions of the request service. |
+//! | `sparse_collections` | Shrinks the trees of sets that were once large. |
 //! | `keyspace`, `rules`, `discards` | Map keys to records, and apply the logout rules. |
 //! | `usage` | Reports which keys and commands of a site work, for `sojourn check redis` and `doctor`. |
 //! | `script` | Runs Lua scripts. |
@@ -40,6 +41,7 @@ mod rules;
 mod script;
 mod server;
 mod sharded_command;
+mod sparse_collections;
 mod stats;
 mod unfinished_logouts;
 mod usage;

@@ -27,6 +27,7 @@ use super::neighbors::NeighborState;
 use super::protocol::CommandLimits;
 use super::rules::CurrentRules;
 use super::script::{ScriptCache, ScriptConcurrencyLimiter};
+use super::sparse_collections::{SparseCollections, shrink_collections};
 use super::stats::ServerInfoStats;
 use super::unfinished_logouts::{UnfinishedLogouts, complete_logouts};
 use super::usage::{UsageGathering, WriteSampler};
@@ -116,6 +117,7 @@ impl RedisServer {
             announcements: parking_lot::Mutex::default(),
             neighbors: NeighborState::default(),
             unfinished_logouts: UnfinishedLogouts::default(),
+            sparse_collections: SparseCollections::default(),
         };
         let server_state = Arc::new(shared);
         server_state.key_service.share_scripts(server_state.script_cache.clone());
@@ -146,6 +148,11 @@ impl RedisServer {
             "redis.logouts",
             &closed,
             complete_logouts(self.server_state.clone()),
+        );
+        self.env.spawn.spawn_worker_until(
+            "redis.shrinking",
+            &closed,
+            shrink_collections(self.server_state.clone()),
         );
         self.env.spawn.spawn_worker_until(
             "redis.endings",

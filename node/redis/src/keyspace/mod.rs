@@ -44,7 +44,9 @@ pub(super) use plan::{AFTER_DELETE_RULES_BY_STORED_CODE, CommitEffects, WritePla
 pub(super) use principal::{Encoding, FIBER_USER_PATHS, StoredUser};
 pub use principal_index::is_principal_index;
 pub(super) use read_history::RecentlyReadKeys;
-pub(super) use shards::{MemberScope, ScoreRange, ShardId, Shards};
+pub(super) use shards::{
+    MemberScope, ScoreRange, ShardId, Shards, VacantChild, is_vacant_shard, plan_detachment,
+};
 pub(super) use spring::{is_expiration_set, is_expiry_trigger, is_logout_field, is_spring_session};
 pub(super) use user::read_user;
 
@@ -272,6 +274,11 @@ impl<'r> Transaction<'r> {
         }
         let mut writes = Vec::new();
         let shards = &mut self.extras.get_or_insert_default().shards;
+        if shards.are_mostly_vacant() {
+            let names =
+                self.keys.iter().filter(|key| key.has_shards()).map(|key| Bytes::copy_from_slice(key.name));
+            planner.commit_effects.sparse_collections.extend(names);
+        }
         for (index, key) in self.keys.iter_mut().enumerate() {
             match placements.get(&index) {
                 Some(placement) => writes.extend(shards.plan_writes(placement, key, planner)?),

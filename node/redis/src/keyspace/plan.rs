@@ -55,6 +55,8 @@ pub(crate) struct CommitEffects {
     /// The number of outdated entries that were dropped from Spring's expiration index.
     pub(crate) abandoned_expirations: usize,
     pub(crate) deleted_keys: Vec<Bytes>,
+    /// The names of the collections of which the command has read mostly empty shards.
+    pub(crate) sparse_collections: Vec<Bytes>,
     /// The names of the keys whose TTL was set, with their expiry times in milliseconds since the Unix epoch.
     pub(crate) expiring_keys: Vec<(Bytes, u64)>,
 }
@@ -62,10 +64,17 @@ pub(crate) struct CommitEffects {
 impl CommitEffects {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        let Self { rules_that_discarded_writes, abandoned_expirations, deleted_keys, expiring_keys } = self;
+        let Self {
+            rules_that_discarded_writes,
+            abandoned_expirations,
+            deleted_keys,
+            sparse_collections,
+            expiring_keys,
+        } = self;
         rules_that_discarded_writes.is_empty()
             && *abandoned_expirations == 0
             && deleted_keys.is_empty()
+            && sparse_collections.is_empty()
             && expiring_keys.is_empty()
     }
 }

@@ -8,6 +8,7 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
+mod links;
 mod record;
 mod write;
 
@@ -18,8 +19,9 @@ use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_service::service::keys::RedisKeyView;
 
+pub(crate) use self::links::{VacantChild, is_vacant_shard, plan_detachment};
+use self::record::Shard;
 pub(crate) use self::record::{CollectionKind, Entry, ShardId};
-use self::record::{SHARDS_PER_BRANCH, Shard};
 pub(super) use self::write::needs_placement;
 use super::{KeyContent, KeyInTransaction};
 
@@ -109,7 +111,7 @@ impl Shards {
         let (path, _) = self.walk(root, Some(member));
         let is_holder = |id: &&ShardId| !self.loaded[*id].entries_of(member).is_empty();
         // The walk is depth-first, so the first leaf is the one under each record's first branch.
-        let is_leaf = |id: &&ShardId| self.loaded[*id].branches.is_empty();
+        let is_leaf = |id: &&ShardId| self.loaded[*id].attached_child_for(member).is_none();
         path.iter().find(is_holder).or_else(|| path.iter().find(is_leaf)).copied().unwrap_or(root)
     }
 
@@ -167,7 +169,7 @@ impl Shards {
         match entries.find(|entry| !removed.contains(entry.member()) && !changed.contains(entry.member())) {
             Some(entry) => key.add_stored_members(kind, &[entry]),
             // Each run doubles the search, which bounds both the runs and the needless reads.
-            None => self.missing.extend(unloaded.into_iter().take(ids.len().max(SHARDS_PER_BRANCH.into()))),
+            None => self.missing.extend(unloaded.into_iter().take(ids.len() + 1)),
         }
     }
 
@@ -191,9 +193,10 @@ impl Shards {
             };
             ids.push(id);
             for branch in shard.branches.iter().rev().filter(|branch| followed.insert(branch.id)) {
+                let is_attached = |child: &ShardId| shard.is_attached(*child);
                 match member {
-                    Some(member) => stack.push(branch.child_for(member)),
-                    None => stack.extend(branch.children()),
+                    Some(member) => stack.extend(Some(branch.child_for(member)).filter(is_attached)),
+                    None => stack.extend(branch.children().filter(is_attached)),
                 }
             }
         }

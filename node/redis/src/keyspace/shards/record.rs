@@ -12,7 +12,9 @@ use sojourn_service::internal::shards::{BRANCHES_SET, SCORED_MEMBERS_SET};
 use sojourn_service::service::keys::REDIS_SET_STORAGE_NAME;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub(super) const SHARDS_PER_BRANCH: u8 = 16;
+use super::links::Link;
+
+const SHARDS_PER_BRANCH: u8 = 16;
 const SHARD_NAME_PREFIX: &[u8] = b"\xffsojourn:shard:";
 /// A scored entry ends with the time of its write and its score.
 const SCORE_SUFFIX_BYTES: usize = 16;
@@ -140,6 +142,7 @@ pub(super) struct Shard {
     pub(super) entries: Arc<Vec<Entry>>,
     /// New members go to the first. There are several if regions found the record full concurrently.
     pub(super) branches: Vec<Branch>,
+    pub(super) links: Vec<Link>,
     /// `None` unless the record is live.
     pub(super) record: Option<Bytes>,
     /// The index and generation of the shard among the transaction's keys. A snapshot has none, and is read-only.
@@ -150,6 +153,7 @@ impl Shard {
     pub(super) fn decode(record: Option<&Bytes>) -> Result<Self, Failure> {
         let [members, scored, branches] =
             read_sets(record, [REDIS_SET_STORAGE_NAME, SCORED_MEMBERS_SET, BRANCHES_SET])?;
+        let links = branches.iter().filter_map(|it| Link::decode(it)).collect();
         let mut branches: Vec<_> = branches.iter().filter_map(|it| Branch::decode(it)).collect();
         let (kind, entries) = match (members.is_empty(), scored.is_empty()) {
             (false, _) => (Some(CollectionKind::Set), members),
@@ -158,7 +162,7 @@ impl Shard {
         };
         branches.retain(|branch| Some(branch.kind) == kind);
         let entries = kind.map(|kind| Entry::decode_all(kind, entries)).unwrap_or_default();
-        Ok(Self { kind, entries: Arc::new(entries), branches, record: record.cloned(), slot: None })
+        Ok(Self { kind, entries: Arc::new(entries), branches, links, record: record.cloned(), slot: None })
     }
 
     pub(super) fn entries_of(&self, member: &[u8]) -> &[Entry] {

@@ -109,8 +109,8 @@ impl Shards {
 
     /// Returns the record for a new member.
     ///
-    /// A record with a branch never takes one again. A command that has not found its member there therefore needs
-    /// no lock on that record.
+    /// A record takes none that belongs below an attached child. A command that has not found its member there, and
+    /// writes to a shard that is not vacant, therefore needs no lock on that record.
     fn find_room(
         &mut self,
         placement: &mut Placement,
@@ -120,10 +120,20 @@ impl Shards {
         nonce: &mut dyn FnMut() -> u64,
     ) -> CommandResult<ShardId> {
         let mut id = ShardId::Root(placement.index);
+        let mut parent_id = None;
         let mut root_branch = None;
         for level in 0..=LEVELS_BELOW_ROOT {
+            let is_vacant = self.loaded.entry(id).or_default().is_vacant()
+                && !sojourn_model::injected_bug!(VacantShardIsNotAttached);
+            if let Some(parent_id) = parent_id.replace(id)
+                && let Some(parent) = self.loaded.get_mut(&parent_id)
+                && (is_vacant || !parent.is_attached(id))
+            {
+                parent.attach(id, key.request_context.now_ms);
+                placement.written.entry(parent_id).or_default();
+            }
             let shard = self.loaded.entry(id).or_default();
-            if shard.branches.is_empty() {
+            if shard.attached_child_for(member).is_none() {
                 placement.written.insert(id, root_branch);
                 let capacity = if level == LEVELS_BELOW_ROOT {
                     LAST_LEVEL_MEMBERS_MAX
@@ -141,6 +151,8 @@ impl Shards {
                 if shard.entries.len() < capacity || level == 0 && !key.can_be_sharded(kind) {
                     return Ok(id);
                 }
+            }
+            if shard.branches.is_empty() {
                 let parent = id.name();
                 shard.branches.push(Branch {
                     kind,
@@ -241,7 +253,10 @@ impl Shard {
         let mut changes = Vec::new();
         for (name, mut remove) in names.into_iter().zip(read_sets(stored, names)?) {
             let mut add: BTreeSet<Bytes> = match name {
-                BRANCHES_SET => self.branches.iter().map(|branch| branch.encode()).collect(),
+                BRANCHES_SET => {
+                    let links = self.links.iter().map(|link| link.encode());
+                    self.branches.iter().map(|branch| branch.encode()).chain(links).collect()
+                }
                 EMPTY_HINT_SET if has_empty_hint => [Bytes::from_static(b"1")].into(),
                 _ if self.kind.is_some_and(|kind| kind.stored_set_name() == name) => {
                     self.entries.iter().map(|entry| entry.encoded.clone()).collect()

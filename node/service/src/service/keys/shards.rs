@@ -84,20 +84,37 @@ impl RedisKeyService {
         })
     }
 
-    async fn check_link(&self, root: Key, branch: &[u8], now_ms: u64) -> Result<LinkState, Failure> {
+    /// Unstable. Returns whether all nodes attach a shard again before they add to it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_detach_shards(&self) -> bool {
+        self.coordinator.engine.is_upgrade_finalized()
+    }
+
+    /// Unstable. Returns all copies of a record in all regions, or `None` if one may be missing from the result.
+    #[doc(hidden)]
+    pub async fn read_all_copies(&self, key: Key) -> Result<Option<Vec<Bytes>>, Failure> {
+        if !self.replication.has_settled_replicas(key).await {
+            return Ok(None);
+        }
         let coordinator = &self.coordinator;
         let mut copies = Vec::new();
-        if coordinator.router.serves_partition(coordinator.engine.partition_for_key(&root)) {
-            copies.extend(coordinator.engine.read(root).await?.map(|record| record.state));
+        if coordinator.router.serves_partition(coordinator.engine.partition_for_key(&key)) {
+            copies.extend(coordinator.engine.read(key).await?.map(|record| record.state));
         }
-        for (_, response) in self.replication.fetch_from_all_replicas(root).await {
+        for (_, response) in self.replication.fetch_from_all_replicas(key).await {
             match response {
                 Some(copy) if !copy.held_in_part => copies.extend(copy.state),
-                _ => return Ok(LinkState::MayBeInUse),
+                _ => return Ok(None),
             }
         }
+        Ok(Some(copies))
+    }
+
+    async fn check_link(&self, root: Key, branch: &[u8], now_ms: u64) -> Result<LinkState, Failure> {
+        let Some(copies) = self.read_all_copies(root).await? else { return Ok(LinkState::MayBeInUse) };
         for copy in &copies {
-            let view = SessionView::open(copy, &coordinator.decode_limits)?;
+            let view = SessionView::open(copy, &self.coordinator.decode_limits)?;
             let may_refer = match view.liveness(now_ms) {
                 SessionValidity::Live => read_set(view, BRANCHES_SET)?.iter().any(|it| it == branch),
                 liveness => liveness == SessionValidity::Partial,
