@@ -21,6 +21,10 @@ pub mod last_backup {
     pub use crate::directory::last_backup::*;
 }
 
+pub mod attempts {
+    pub use crate::session::attempts::*;
+}
+
 pub mod list_shard {
     pub use crate::directory::list_shard::*;
 }

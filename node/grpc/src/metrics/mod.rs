@@ -89,6 +89,11 @@ impl Metrics {
             "gRPC and HTTP session requests that this node has sent on to another node",
             count_to_f64(self.handler.replication.forwarded_request_count()),
         );
+        page.add_counter(
+            "sojourn_claimed_writes",
+            "Writes that first asked the region's other replicas for an earlier attempt",
+            count_to_f64(self.handler.request_service.claimed_write_count()),
+        );
         page.add_counter("sojourn_carry_overs_abandoned", "Redis keys and writes that were dropped because another region concurrently rewrote or recreated the key", count_to_f64(self.handler.coordinator.engine.abandoned_carry_over_count()));
     }
 

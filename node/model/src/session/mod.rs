@@ -4,6 +4,7 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
+pub(crate) mod attempts;
 pub mod auth;
 pub mod birth;
 pub mod body;

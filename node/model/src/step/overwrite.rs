@@ -1,13 +1,14 @@
-//! The fast path for updates that only overwrite attributes, which patches the encoded record directly. This
+//! The fast path for touches and for updates that only overwrite attributes, which patches the encoded record directly. This
 //! module is pure: it uses no clock, randomness or I/O.
 
 use super::redis_key::idle_timeout_for_ttl;
-use super::{StepContext, idle_timeout_after_touch_ms};
-use crate::command::{Changes, Command, RedisKeyAction, RedisKeyWrite, TtlChange};
+use super::{StepContext, idle_timeout_after_touch_ms, is_touch_worth_writing};
+use crate::command::{AttributePrecondition, Changes, Command, RedisKeyAction, RedisKeyWrite, TtlChange};
 use crate::session::codec::IDLE_TIMEOUT_ATTRIBUTE;
 use crate::session::codec::patch::{EncodedRecordPatch, PatchableRecord};
 use crate::session::early_collection::LatestDeadline;
 use crate::session::retention::UNLIMITED_TIMEOUT_MS;
+use crate::session::view::SessionFieldView;
 use crate::session::{
     AttributeRef, AttributeRefs, LiveSessionBody, SessionIdStatus, SessionValidity, SessionView, ValueKind,
 };
@@ -23,11 +24,11 @@ pub enum AttributeOverwriteOutcome {
     RecordChanged(EncodedRecordPatch),
 }
 
-/// Returns the attributes that `command` sets, or `None` if it makes other changes or has compare-and-set
-/// preconditions.
+/// Returns the attributes that `command` sets, or `None` if it makes other changes.
 pub fn overwritten_attributes(command: &Command) -> Option<AttributeRefs<'_>> {
     let changes = match command {
-        Command::Update(update) if update.expected.is_empty() => &update.changes,
+        Command::Touch => return Some(AttributeRefs::new()),
+        Command::Update(update) => &update.changes,
         Command::WriteRedisKey(RedisKeyWrite { action: RedisKeyAction::Update, changes, .. }) => changes,
         _ => return None,
     };
@@ -59,6 +60,12 @@ pub fn try_overwrite_attributes(
     // A `last_seen_ms` of 0 means no touch. Sessions rarely change their idle timeout, so that is left to `step`.
     let mut key_timeout_ms = None;
     let last_seen_ms = match command {
+        Command::Touch if crate::injected_bug!(TouchExtendsAbsolute) => return None,
+        Command::Touch if is_touch_worth_writing(view.last_seen_ms(), current_timeout_ms, ctx) => ctx.now_ms,
+        Command::Touch => return Some(AttributeOverwriteOutcome::Unchanged),
+        Command::Update(update) if !update.expected.iter().all(|it| is_certainly_met(&view, it)) => {
+            return None;
+        }
         Command::Update(update) => {
             match idle_timeout_after_touch_ms(view.last_seen_ms(), current_timeout_ms, update, ctx) {
                 Some(new_timeout_ms) if new_timeout_ms == current_timeout_ms => ctx.now_ms,
@@ -105,4 +112,14 @@ pub fn try_overwrite_attributes(
         patch_target.build_attribute_overwrite_patch((ctx.dot, ctx.stamp.hlc), attributes, last_seen_ms)?;
     check_encoded_size(patch.patched_len(record), ctx.limits).ok()?;
     Some(AttributeOverwriteOutcome::RecordChanged(patch))
+}
+
+fn is_certainly_met(view: &SessionView<'_>, expected: &AttributePrecondition) -> bool {
+    let mut stored = None;
+    let read = view.clone().for_each_entry(&[&*expected.name], |entry| {
+        if let SessionFieldView::Attribute(_, value) = entry {
+            stored = Some(value.to_value_without_copying());
+        }
+    });
+    read.is_ok() && *expected.name != *IDLE_TIMEOUT_ATTRIBUTE && stored == expected.value
 }

@@ -99,7 +99,7 @@ impl RequestCoordinator {
             return Ok(());
         }
         check_idempotency_key(&resolved_options.client_options.idempotency_key)?;
-        Self::require_caught_up_to_causal_token(
+        self.require_caught_up_to_causal_token(
             &resolved_options.client_options.causal_token,
             target_session,
             progress,

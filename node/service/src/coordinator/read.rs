@@ -43,7 +43,7 @@ impl RequestCoordinator {
         progress: &mut ResumableRequestState,
         encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8]) -> Result<R, DecodeError>,
     ) -> AttemptResult<R> {
-        Self::require_caught_up_to_causal_token(&options.causal_token, context.target_session, progress)?;
+        self.require_caught_up_to_causal_token(&options.causal_token, context.target_session, progress)?;
         if options.limits_or_reports_revocation_lag() && progress.replication_progress.is_none() {
             // The snapshot of the replication progress must predate every record that the read loads. Require
             // admission first, because a first attempt's progress is discarded.
@@ -214,7 +214,7 @@ impl RequestCoordinator {
 
     /// Fetches the session from as many replicas as the consistency level requires, and merges their states
     /// into this replica.
-    pub(super) async fn merge_state_from_replicas(
+    pub(crate) async fn merge_state_from_replicas(
         &self,
         target: RequestedSession,
         level: Consistency,

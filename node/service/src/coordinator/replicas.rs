@@ -6,9 +6,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::join_all;
 use sojourn_model::session::{Dot, Key, Partition, VersionVector};
+use sojourn_replication::internal::NearestRecords;
 use sojourn_replication::{
-    AckShortfall, Consistency, NearestRecords, PeerRecord, ReadQuorumNotReached, Replication,
-    ReplicationStatusByRegion,
+    AckShortfall, Consistency, PeerRecord, ReadQuorumNotReached, Replication, ReplicationStatusByRegion,
 };
 
 /// The replication operations that the coordinator needs. The simulator provides its own implementation.

@@ -76,7 +76,7 @@ impl RequestCoordinator {
         let RotateSessionRequest { changes: SessionChanges { changes, device }, options, .. } = request;
         let grace_ms = resolve_old_id_grace_period_ms(request.grace_ms, changes.set_auth.is_some())?;
         // The client may be retrying a rotation that another node has applied. Then the old ID is not a replay.
-        Self::require_caught_up_to_causal_token(&options.causal_token, context.target_session, progress)?;
+        self.require_caught_up_to_causal_token(&options.causal_token, context.target_session, progress)?;
         progress.replica_lookup_result.result_or_must_wait_error(|| {
             WaitReason::SessionLookupOnReplicas(context.target_session, options.causal_token.clone())
         })?;

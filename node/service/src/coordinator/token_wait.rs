@@ -10,13 +10,21 @@ use super::{
 
 impl RequestCoordinator {
     /// Ensures that this replica has the writes that a causal token covers before the request continues.
-    /// Returns `MustWait` if the request has not waited for those writes yet. An empty token needs no wait.
+    /// Returns `MustWait` if the request may have to wait for those writes.
     pub(super) fn require_caught_up_to_causal_token(
+        &self,
         token: &Bytes,
         target: RequestedSession,
         progress: &ResumableRequestState,
     ) -> AttemptResult<()> {
-        if !token.is_empty() {
+        // Only a first attempt is sure to have no copies of records that predate the writes.
+        let has_writes = || {
+            !progress.has_passed_admission_control
+                && CausalToken::decode(token).is_ok_and(|CausalToken { partition, vector }| {
+                    partition == target.partition && self.engine.has_writes(&target.key, &vector)
+                })
+        };
+        if !token.is_empty() && !has_writes() {
             progress
                 .causal_token_wait_result
                 .result_or_must_wait_error(|| WaitReason::CatchUpToCausalToken(target, token.clone()))?;

@@ -83,7 +83,7 @@ impl RequestCoordinator {
         progress: &ResumableRequestState,
     ) -> AttemptResult<StateBeforeWrite> {
         // The presented ID may come from a rotation that has not arrived yet.
-        Self::require_caught_up_to_causal_token(causal_token, requested_session, progress)?;
+        self.require_caught_up_to_causal_token(causal_token, requested_session, progress)?;
         let denials = InvalidSessionHandler { requested_session, causal_token, progress };
         denials.fail_if_already_denied()?;
         let now_ms = self.now_ms_if_clock_trusted(progress)?;

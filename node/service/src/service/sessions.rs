@@ -53,7 +53,13 @@ impl SessionRequestService {
         let target_session = self
             .try_locate_session_without_waiting(namespace, &request.session_id)
             .ok_or(AttemptError::MustWait(RequestWaitReason::NeedsAsyncHandling))?;
-        if self.retry_detector.write_to_claim(target_session, operation, request.source).is_some()
+        let keyed_write = self.retry_detector.write_to_claim(target_session, operation, request.source);
+        // A node that forwards a request may repeat it at another replica.
+        let local_claim = keyed_write
+            .as_ref()
+            .filter(|_| request.source == RequestSource::Client)
+            .and_then(|write| self.retry_detector.try_claim_locally(write));
+        if keyed_write.is_some() && local_claim.is_none()
             || self.check_update_growth(target_session, operation).is_err()
         {
             return Err(AttemptError::MustWait(RequestWaitReason::NeedsAsyncHandling));
@@ -65,6 +71,10 @@ impl SessionRequestService {
         {
             Ok(outcome) => Ok(outcome),
             Err(AttemptError::Failed(failure)) => Err(failure),
+            // A retry could overtake the request while it waits.
+            Err(AttemptError::MustWait(_)) if local_claim.is_some() => {
+                return Err(AttemptError::MustWait(RequestWaitReason::NeedsAsyncHandling));
+            }
             Err(AttemptError::MustWait(wait)) => {
                 return Err(AttemptError::MustWait(RequestWaitReason::CoordinatorMustWait(
                     target_session,

@@ -115,7 +115,8 @@ impl PolicyHistory {
         regions.into_iter().map(since_ms).max().unwrap_or(0)
     }
 
-    /// Returns when the session limit was last written.
+    /// Unstable. Returns when the session limit was last written.
+    #[doc(hidden)]
     #[must_use]
     pub fn limit_set_at_ms(&self) -> u64 {
         self.limit_set_at_ms

@@ -56,7 +56,8 @@ impl Principal {
         )])
     }
 
-    /// Returns the changes that add `entries` to the session list.
+    /// Unstable. Returns the changes that add `entries` to the session list.
+    #[doc(hidden)]
     pub fn list<'a>(entries: impl IntoIterator<Item = &'a SessionListEntry>) -> Changes {
         build_set_changes([(
             USER_SESSIONS_SET_NAME,
@@ -65,7 +66,8 @@ impl Principal {
         )])
     }
 
-    /// Returns a session's latest entry, even if the session has ended.
+    /// Unstable. Returns a session's latest entry, even if the session has ended.
+    #[doc(hidden)]
     #[must_use]
     pub fn entry(&self, key: &Key) -> Option<&SessionListEntry> {
         self.sessions_by_key.get(key)

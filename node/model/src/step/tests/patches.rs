@@ -17,26 +17,26 @@ fn apply_patch_both_ways(patch: &EncodedRecordPatch, record: &Bytes) -> Bytes {
     copied
 }
 
-/// Runs an update on the overwrite fast path. Returns `None` if it needs a full step.
-fn try_patch_update(
-    record: &Bytes,
-    update: &Update,
-    ctx: &StepContext<'_>,
-) -> Option<AttributeOverwriteOutcome> {
-    let command = Command::Update(update.clone());
+/// Runs a command on the overwrite fast path. Returns `None` if it needs a full step.
+fn try_patch(record: &Bytes, command: &Command, ctx: &StepContext<'_>) -> Option<AttributeOverwriteOutcome> {
     let view = SessionView::open(record, &DecodeLimits::default()).unwrap();
-    try_overwrite_attributes(view, &overwritten_attributes(&command)?, &command, ctx)
+    try_overwrite_attributes(view, &overwritten_attributes(command)?, command, ctx)
 }
 
-fn any_update() -> impl Strategy<Value = Update> {
+fn any_update() -> impl Strategy<Value = Command> {
     let name = prop_oneof![9 => Just("a"), 9 => Just("b"), 1 => Just("")].prop_map(SessionFieldName::from);
     let text = prop_oneof![0..5_usize, 4_000..5_000_usize].prop_map(|bytes| text_value(&"x".repeat(bytes)));
     let idle_timeout_ms = prop::option::weighted(0.2, prop_oneof![Just(1_800_000), Just(600_000)]);
-    let parts = (prop::collection::vec((name, text), 0..3), any::<[bool; 2]>(), idle_timeout_ms);
-    parts.prop_map(|(set_attributes, [touch, exact_deadline], idle_timeout_ms)| {
+    let precondition = (name.clone(), prop::option::of(text.clone()))
+        .prop_map(|(name, value)| AttributePrecondition { name, value });
+    let expected = prop::option::weighted(0.4, prop::collection::vec(precondition, 1..3));
+    let parts = (prop::collection::vec((name, text), 0..3), any::<[bool; 2]>(), idle_timeout_ms, expected);
+    let update = parts.prop_map(|(set_attributes, [touch, exact_deadline], idle_timeout_ms, expected)| {
         let changes = Changes { set_attributes, ..Changes::default() };
-        Update { changes, touch, idle_timeout_ms, exact_deadline, expected: Vec::new() }
-    })
+        let expected = expected.unwrap_or_default();
+        Command::Update(Update { changes, touch, idle_timeout_ms, exact_deadline, expected })
+    });
+    prop_oneof![5 => update, 1 => Just(Command::Touch)]
 }
 
 proptest! {
@@ -54,8 +54,8 @@ proptest! {
             let current = state.body().filter(|_| seq % 7 > 0).map(|body| body.ids.current_secret());
             let shown = current.unwrap_or(SessionIdSecretHash::FOR_UNROTATED_ID);
             let ctx = StepContext { dot, stamp, now_ms, shown, limits, unread: UndecodedSessionFieldCounts::default() };
-            let patched = try_patch_update(&record, &update, &ctx);
-            let stepped = step(Some(state.clone()), &Command::Update(update), &ctx);
+            let patched = try_patch(&record, &update, &ctx);
+            let stepped = step(Some(state.clone()), &update, &ctx);
             if let Some(AttributeOverwriteOutcome::Unchanged) = patched {
                 prop_assert!(stepped.as_ref().unwrap().fragment.is_none());
             }
@@ -85,14 +85,19 @@ proptest! {
 #[test]
 fn attribute_overwrite_is_patched_on_writer_and_replicas() {
     let record = apply_update(&new_session(), 2, &set_attribute("cart", "one")).0.encode();
-    let Command::Update(update) = set_attribute("cart", "two") else { unreachable!() };
+    let Command::Update(mut update) = set_attribute("cart", "two") else { unreachable!() };
+    update.expected = vec![
+        AttributePrecondition { name: "cart".into(), value: Some(text_value("one")) },
+        AttributePrecondition { name: "owner".into(), value: None },
+    ];
     let limits = &test_limits();
     let decode = DecodeLimits::default();
     let now_ms = START_MS + 2;
     let shown = SessionIdSecretHash::FOR_UNROTATED_ID;
     let unread = UndecodedSessionFieldCounts::default();
     let ctx = StepContext { dot: dot(3), stamp: stamp(now_ms), now_ms, shown, limits, unread };
-    let Some(AttributeOverwriteOutcome::RecordChanged(patch)) = try_patch_update(&record, &update, &ctx)
+    let Some(AttributeOverwriteOutcome::RecordChanged(patch)) =
+        try_patch(&record, &Command::Update(update), &ctx)
     else {
         panic!("expected a patch")
     };

@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -32,7 +33,8 @@ const REPORT_AGE_MAX: Duration = Duration::from_millis(250);
 /// Detects retries of writes that other replicas in the region have received.
 pub(in crate::service) struct RetryDetector {
     pub(super) coordinator: Arc<RequestCoordinator>,
-    replication: Arc<Replication>,
+    pub(super) replication: Arc<Replication>,
+    pub(super) claimed_write_count: AtomicU64,
     tables_by_partition: Box<[Mutex<ClaimTable>]>,
 }
 
@@ -59,7 +61,7 @@ impl RetryDetector {
         let new_table = |_| Mutex::new(ClaimTable::new(config.idempotency_items_max, window));
         // The range includes the global partition, so that any key from a peer has a table.
         let tables_by_partition = (0..=coordinator.partition_count).map(new_table).collect();
-        Self { coordinator, replication, tables_by_partition }
+        Self { coordinator, replication, claimed_write_count: AtomicU64::new(0), tables_by_partition }
     }
 
     /// Waits until this attempt may apply `write`, or until another attempt's write has arrived.
@@ -68,6 +70,7 @@ impl RetryDetector {
         write: &'a KeyedWrite,
         deadline: Deadline,
     ) -> Result<ClaimOutcome<'a>, Failure> {
+        self.claimed_write_count.fetch_add(1, Ordering::Relaxed);
         let RequestCoordinator { env, readiness, router, .. } = &*self.coordinator;
         let mut backoff = BACKOFF_MIN;
         let mut in_doubt_since = None;
@@ -207,7 +210,10 @@ impl Claim<'_> {
         let responses = join_all(requests).await;
         let mut reports: Vec<Report> = responses.iter().flatten().filter_map(wire::decode_report).collect();
         reports.push(detector.report(write.partition, write.request_hash, origin));
-        decide(origin, &reports, write.repeatability)
+        match decide(origin, &reports, write.repeatability) {
+            Verdict::Granted => detector.rule_out_first_attempt(write, &reports).await,
+            verdict => verdict,
+        }
     }
 
     fn applied_write(&self) -> Option<AppliedWrite> {

@@ -6,6 +6,7 @@ use sojourn_proto::session::PINNED_IDEMPOTENCY_KEY_PREFIX;
 use sojourn_storage::engine::Engine;
 
 use super::RetryDetector;
+use super::first_attempt::MarkedOverwrite;
 use super::verdict::Repeatability;
 use crate::coordinator::{RequestedSession, SessionOperation};
 use crate::service::RequestSource;
@@ -18,16 +19,18 @@ pub(in crate::service) struct KeyedWrite {
     pub(super) repeatability: Repeatability,
     /// The partition's other replicas in this region, including those that rebalancing is adding.
     pub(super) peers: Vec<ReplicaId>,
+    pub(super) marked_overwrite: Option<MarkedOverwrite>,
 }
 
 impl RetryDetector {
     /// Returns `None` if the operation has no idempotency key, or if the engine's own retry detection suffices.
     pub(in crate::service) fn write_to_claim(
         &self,
-        RequestedSession { key, partition, .. }: RequestedSession,
+        target: RequestedSession,
         operation: &SessionOperation,
         source: RequestSource,
     ) -> Option<KeyedWrite> {
+        let RequestedSession { key, partition, .. } = target;
         let idempotency_key = match operation {
             SessionOperation::Update(update) => &update.options.idempotency_key,
             SessionOperation::Rotate(rotate) => &rotate.options.idempotency_key,
@@ -50,7 +53,14 @@ impl RetryDetector {
         if peers.is_empty() || engine.find_executed_request(partition, request_hash).is_some() {
             return None;
         }
-        Some(KeyedWrite { key, partition, request_hash, repeatability: repeatability(operation), peers })
+        let repeatability = repeatability(operation);
+        let marked_overwrite = match operation {
+            SessionOperation::Update(update) if repeatability == Repeatability::UnlessReplicated => {
+                MarkedOverwrite::from_request(update, target)
+            }
+            _ => None,
+        };
+        Some(KeyedWrite { key, partition, request_hash, repeatability, peers, marked_overwrite })
     }
 
     fn other_replicas_in_region(&self, partition: Partition) -> Vec<ReplicaId> {

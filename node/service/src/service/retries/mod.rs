@@ -6,9 +6,11 @@
 //! | `table` | Pure. One replica's claims and applied requests. |
 //! | `verdict` | Pure. Decides from the replicas' reports whether an attempt may apply its write. |
 //! | `detector` | Takes claims, and reports their outcomes. |
+//! | `first_attempt` | Saves the claim for the first attempt of an overwrite. |
 //! | `peer`, `wire` | Serve and encode the claims between nodes. |
 
 mod detector;
+mod first_attempt;
 mod keyed_write;
 mod peer;
 mod table;
@@ -18,6 +20,7 @@ mod verdict;
 mod wire;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use sojourn_base::status::Failure;
 use sojourn_model::command::Update;
@@ -37,13 +40,26 @@ impl SessionRequestService {
         self.retry_detector.clone()
     }
 
+    /// Unstable. Returns whether every node recognizes a retry of a marked first attempt.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn accepts_marked_attempts(&self) -> bool {
+        self.coordinator.engine.is_upgrade_finalized()
+    }
+
+    /// Unstable. Returns how many writes have asked other replicas for an earlier attempt.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn claimed_write_count(&self) -> u64 {
+        self.retry_detector.claimed_write_count.load(Ordering::Relaxed)
+    }
+
     /// Runs an operation on this node, but without its changes if another replica has already applied them.
     pub(super) async fn run_operation_at_most_once(
         &self,
         route: RoutedRequest<'_>,
         target: RequestedSession,
         operation: &mut SessionOperation,
-
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
         let run = |operation| self.run_operation_locally(route, target, operation, deadline);

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use hashbrown::HashTable;
 use sojourn_model::command::Reply;
+use sojourn_model::internal::attempts::strip_attempt_prefix;
 use sojourn_model::session::{Dot, Key, Origin, ReplicaId};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
@@ -115,6 +116,7 @@ impl IdempotencyCache {
 
     /// Returns the hash that identifies a request by its session key and idempotency key.
     pub(in crate::engine) fn hash_request(key: &Key, idempotency_key: &[u8]) -> u128 {
+        let idempotency_key = strip_attempt_prefix(idempotency_key);
         xxh3_128_with_seed(idempotency_key, xxh3_64(&key.0))
     }
 

@@ -8,6 +8,15 @@ use crate::engine::Engine;
 use crate::engine::error::ReplicaBehindCausalToken;
 
 impl Engine {
+    /// Unstable. Returns whether [`Self::wait_for_writes`] would succeed immediately.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_writes(&self, key: &Key, wanted: &VersionVector) -> bool {
+        self.shared.partition_cell_for_key(key).is_ok_and(|(_, cell)| {
+            cell.state.lock().is_record_up_to_date(key, wanted, self.shared.env.clock.wall_ms())
+        })
+    }
+
     /// Waits until the record for `key` is at least as new as the version vector `wanted`. The missing writes
     /// can arrive through the replication log, or in a copy of the record from a peer.
     ///

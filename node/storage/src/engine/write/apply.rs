@@ -142,12 +142,17 @@ impl EngineShared {
         let expected = self.config.verify_excerpts.then(|| {
             self.recompute_write_for_verification(partition.cached_record(record_key)?, command, step_context)
         });
+        let reply = |partition: &mut PartitionState| match (command, partition.cached_record(record_key)) {
+            (Command::Touch, Some(record)) => SessionView::open(record, &self.decode_limits)
+                .map_or(Reply::Updated, |view| Reply::Touched { expires_at_ms: view.expires_at_ms() }),
+            _ => Reply::Updated,
+        };
         let AttributeOverwriteOutcome::RecordChanged(patch) = overwrite else {
             assert!(
                 expected.flatten().is_none(),
                 "an update that produced no patch changes the whole session"
             );
-            return Ok(WriteOutcome { reply: Reply::Updated, dot: None, log_block_number: None });
+            return Ok(WriteOutcome { reply: reply(partition), dot: None, log_block_number: None });
         };
         let block = self.append_write_to_log(partition, write, patch.encoded_fragment())?;
         partition.patch_cached_attributes(
@@ -160,7 +165,11 @@ impl EngineShared {
         let mut actual = || Some((partition.cached_record(record_key)?.clone(), fragment()));
         assert!(expected.is_none_or(|it| it == actual()), "patching differs from changing the whole session");
         self.publish_write(write, fragment);
-        Ok(WriteOutcome { reply: Reply::Updated, dot: Some(step_context.dot), log_block_number: Some(block) })
+        Ok(WriteOutcome {
+            reply: reply(partition),
+            dot: Some(step_context.dot),
+            log_block_number: Some(block),
+        })
     }
 
     /// Runs the full step, and checks the limits.

@@ -1,0 +1,136 @@
+//! Lets the first attempt of an overwrite skip its claim, and makes its retries do without one.
+//!
+//! The first attempt needs a lease, and attributes that nobody has written since the client's read. A node that has
+//! missed a retry therefore either has no lease, or has caught up and sees the retry's write. A retry waits until each
+//! replica has responded or lost its lease. If one cannot tell what it did, the record must.
+
+use bytes::Bytes;
+use sojourn_model::command::Changes;
+use sojourn_model::internal::attempts::{
+    AttributesSinceRead, FIRST_ATTEMPT_PREFIX, RETRY_PREFIX, compare_attributes,
+};
+use sojourn_model::session::{Dot, Origin, ReplicaId, Session, SessionIdSecretHash, VersionVector};
+use sojourn_replication::Consistency;
+
+use super::RetryDetector;
+use super::keyed_write::KeyedWrite;
+use super::table::AppliedWrite;
+use super::verdict::{Report, Verdict};
+use crate::coordinator::{CausalToken, RequestedSession, UpdateSessionRequest};
+
+/// An update of attributes whose idempotency key tells the first attempt from retries.
+pub(super) struct MarkedOverwrite {
+    is_retry: bool,
+    changes: Changes,
+    /// The writes that the client's read has seen.
+    read: VersionVector,
+}
+
+/// This node's claim on a first attempt, which no other node knows. A retry that asks meanwhile must wait.
+pub(in crate::service) struct LocalClaim<'a> {
+    detector: &'a RetryDetector,
+    write: &'a KeyedWrite,
+}
+
+impl MarkedOverwrite {
+    pub(super) fn from_request(update: &UpdateSessionRequest, target: RequestedSession) -> Option<Self> {
+        let is_retry = update.options.idempotency_key.starts_with(RETRY_PREFIX);
+        if !is_retry && !update.options.idempotency_key.starts_with(FIRST_ATTEMPT_PREFIX) {
+            return None;
+        }
+        let token = CausalToken::decode(&update.options.causal_token).ok();
+        let read = token.filter(|token| token.partition == target.partition).map(|token| token.vector);
+        // A first attempt without a token is claimed, but a retry may have dropped the token of one that was not.
+        let read = read.or_else(|| is_retry.then(VersionVector::new))?;
+        Some(Self { is_retry, changes: update.requested_update().changes.clone(), read })
+    }
+}
+
+impl RetryDetector {
+    /// Returns a claim if `write` may be applied without asking other nodes. That must not wait for anything.
+    pub(in crate::service) fn try_claim_locally<'a>(
+        &'a self,
+        write: &'a KeyedWrite,
+    ) -> Option<LocalClaim<'a>> {
+        let overwrite = write.marked_overwrite.as_ref().filter(|it| !it.is_retry)?;
+        let engine = &self.coordinator.engine;
+        let now = self.now();
+        // Nodes of earlier releases take a retry for another request.
+        if !engine.is_upgrade_finalized() {
+            return None;
+        }
+        if !self.replication.partition_owners_and_leases(now).may_read_locally(write.partition, now)
+            && !sojourn_model::injected_bug!(FirstAttemptNeedsNoLease)
+        {
+            return None;
+        }
+        let claim = {
+            let mut table = self.table(write.partition);
+            let is_new = !table.knows(write.request_hash) && table.try_add_own_claim(write.request_hash);
+            is_new.then(|| LocalClaim { detector: self, write })?
+        };
+        let record = engine.try_read_record_from_cache(write.key)??;
+        (self.compare(write, overwrite, &record) == AttributesSinceRead::Unchanged).then_some(claim)
+    }
+
+    /// Reconsiders a granted claim, if a first attempt may have been applied without one.
+    pub(super) async fn rule_out_first_attempt(&self, write: &KeyedWrite, reports: &[Report]) -> Verdict {
+        let Some(overwrite) = write.marked_overwrite.as_ref().filter(|it| it.is_retry) else {
+            return Verdict::Granted;
+        };
+        let coordinator = &self.coordinator;
+        let is_silent = |peer: &&ReplicaId| reports.iter().all(|report| report.reporter.replica != **peer);
+        if !write.peers.iter().filter(is_silent).all(|peer| self.replication.is_excluded(*peer)) {
+            return Verdict::Contended;
+        }
+        let has_restarted = |origin: &Origin| {
+            reports
+                .iter()
+                .any(|report| report.reporter.replica == origin.replica && report.reporter != *origin)
+        };
+        let received = coordinator.engine.highest_received_seqs(write.partition);
+        let may_have_forgotten = received
+            .dots
+            .iter()
+            .any(|(origin, seq)| has_restarted(origin) && *seq > overwrite.read.get(origin));
+        if !may_have_forgotten && !write.peers.iter().any(|peer| is_silent(&peer)) {
+            return Verdict::Granted;
+        }
+        let shown = SessionIdSecretHash::FOR_UNROTATED_ID;
+        let target = RequestedSession { key: write.key, partition: write.partition, shown };
+        // Without a quorum, this replica is the only one that serves.
+        let _ = coordinator
+            .merge_state_from_replicas(target, Consistency::LocalQuorum, coordinator.default_deadline())
+            .await;
+        let Ok(record) = coordinator.engine.read(write.key).await else { return Verdict::InDoubt };
+        match record.map(|record| self.compare(write, overwrite, &record.state)) {
+            None | Some(AttributesSinceRead::Unchanged) => Verdict::Granted,
+            Some(AttributesSinceRead::AsRequested) => Verdict::Applied(AppliedWrite { dot: None }),
+            Some(AttributesSinceRead::Changed) => Verdict::InDoubt,
+        }
+    }
+
+    fn compare(
+        &self,
+        write: &KeyedWrite,
+        overwrite: &MarkedOverwrite,
+        record: &Bytes,
+    ) -> AttributesSinceRead {
+        let Ok(session) = Session::decode(record, &self.coordinator.decode_limits) else {
+            return AttributesSinceRead::Changed;
+        };
+        // Tokens omit the writers that have been gone for long.
+        let precedes_read = |dot: Dot| {
+            dot.seq <= overwrite.read.get(&dot.origin)
+                || dot.origin.is_from_another_cluster()
+                || self.coordinator.engine.retired_origins(write.partition).contains(dot.origin)
+        };
+        compare_attributes(&session, &overwrite.changes, precedes_read)
+    }
+}
+
+impl Drop for LocalClaim<'_> {
+    fn drop(&mut self) {
+        self.detector.table(self.write.partition).remove_own_claim(self.write.request_hash);
+    }
+}
