@@ -48,6 +48,15 @@ pub(crate) fn error_with_body(status: StatusCode, error: &Error, body: &Value) -
 /// Builds the Connect response for `failure`.
 pub(crate) fn connect_error(failure: Failure) -> Response {
     let error = failure.into_error();
+    let (status, body) = connect_status_and_body(&error);
+    let mut response = error_with_body(status, &error, &body);
+    if status == StatusCode::UNAUTHORIZED {
+        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    }
+    response
+}
+
+pub(crate) fn connect_status_and_body(error: &Error) -> (StatusCode, Value) {
     let (code, status) = connect_code_and_status(Code::from_i32(error.code));
     let info = ErrorInfo {
         reason: error.reason.clone(),
@@ -62,11 +71,7 @@ pub(crate) fn connect_error(failure: Failure) -> Response {
         "retryAfterMs": error.retry_after_ms,
         "details": [{ "type": "google.rpc.ErrorInfo", "value": STANDARD_NO_PAD.encode(info.encode_to_vec()) }],
     });
-    let mut response = error_with_body(status, &error, &body);
-    if status == StatusCode::UNAUTHORIZED {
-        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-    }
-    response
+    (status, body)
 }
 
 /// Builds an `UNSUPPORTED_REQUEST` response with a more specific status than that of its Connect code.

@@ -1,5 +1,7 @@
 //! Chooses the handler of each request, and authenticates its API key.
 
+use std::sync::Arc;
+
 use http::header::{ALLOW, AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use sojourn_base::security::PeerIdentity;
@@ -28,7 +30,11 @@ impl Client {
 }
 
 impl HttpServer {
-    pub(crate) async fn route(&self, connection: &ConnectionState, request: &mut Request<Body>) -> Response {
+    pub(crate) async fn route(
+        self: &Arc<Self>,
+        connection: &Arc<ConnectionState>,
+        request: &mut Request<Body>,
+    ) -> Response {
         let uri = request.uri().clone();
         let path = uri.path();
         // A gateway forwards the method and headers of a browser's request, so the checks below do not apply.

@@ -1,5 +1,6 @@
 //! Serves unary requests of the Connect protocol, by converting them to gRPC and back.
 
+mod batch;
 mod codec;
 mod duplicate_keys;
 mod json_error;
@@ -9,9 +10,11 @@ mod openapi;
 mod required_fields;
 mod schema;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
-use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri};
 use http_body_util::{BodyExt, Full};
 use prost_reflect::MethodDescriptor;
 use sojourn_base::status::{Failure, Reason};
@@ -29,6 +32,10 @@ use crate::response::{self, Response};
 use crate::router::{Client, media_type, presented_api_key, unsupported_request};
 use crate::server::HttpServer;
 
+/// The response header that allows a client to mark the attempts of an update in their idempotency keys.
+const MARKED_ATTEMPTS: HeaderName = HeaderName::from_static("sojourn-marked-attempts");
+/// The response header that allows a client to send several calls of the method in one request.
+const BATCHES: HeaderName = HeaderName::from_static("sojourn-batches");
 /// The size of a gRPC message prefix: one flag byte and a 4-byte length.
 const GRPC_PREFIX_BYTES: usize = 5;
 /// The size above which responses are converted to JSON one at a time.
@@ -36,10 +43,20 @@ const LARGE_RESPONSE_BYTES: usize = 64 << 10;
 /// The largest value of the `grpc-timeout` header, which allows eight digits.
 const GRPC_TIMEOUT_MAX: u64 = 99_999_999;
 
+/// What all calls of one HTTP request have in common.
+struct CallContext {
+    server: Arc<HttpServer>,
+    connection: Arc<ConnectionState>,
+    client: Client,
+    method: MethodDescriptor,
+    codec: Codec,
+    uri: Uri,
+}
+
 impl HttpServer {
     pub(crate) async fn handle_connect(
-        &self,
-        connection: &ConnectionState,
+        self: &Arc<Self>,
+        connection: &Arc<ConnectionState>,
         request: &mut Request<Body>,
     ) -> Response {
         let Some(method) = self.schema.method(request.uri().path()) else { return response::unknown_path() };
@@ -47,34 +64,59 @@ impl HttpServer {
             Ok(client) => client,
             Err(failure) => return response::connect_error(failure),
         };
-        let Some(codec) = Codec::from_media_type(&media_type(request.headers())) else {
+        let media_type = media_type(request.headers());
+        let allows_batches = batch::is_allowed(method);
+        let is_batch = allows_batches && media_type == batch::MEDIA_TYPE;
+        let Some(codec) = Codec::from_media_type(&media_type).or(is_batch.then_some(Codec::Json)) else {
             let message = "set Content-Type to application/json, application/proto or application/grpc";
             return response::unsupported(StatusCode::UNSUPPORTED_MEDIA_TYPE, message);
         };
-        let call = self.call_unary_method(connection, &client, method, codec, request);
-        let mut response = match self.run_until_key_revoked(&client, call).await {
-            Ok(message) => response::ok(codec.media_type(), message.into()),
-            Err(failure) => response::connect_error(failure),
+        let context = Arc::new(CallContext {
+            server: self.clone(),
+            connection: connection.clone(),
+            client,
+            method: method.clone(),
+            codec,
+            uri: request.uri().clone(),
+        });
+        let respond = async {
+            let (headers, body) = context.read_request(request).await?;
+            if is_batch {
+                return batch::respond(&context, &headers, &body);
+            }
+            Ok(response::ok(codec.media_type(), context.call(headers, body).await?.into()))
         };
+        let mut response = self
+            .run_until_key_revoked(&context.client, respond)
+            .await
+            .unwrap_or_else(response::connect_error);
         self.announce_routes(&mut response);
+        if self.request_service.accepts_marked_attempts() {
+            response.headers_mut().insert(MARKED_ATTEMPTS, HeaderValue::from_static("1"));
+        }
+        if allows_batches {
+            response.headers_mut().insert(BATCHES, HeaderValue::from_static("1"));
+        }
         response
     }
+}
 
-    async fn call_unary_method(
-        &self,
-        connection: &ConnectionState,
-        client: &Client,
-        method: &MethodDescriptor,
-        codec: Codec,
-        request: &mut Request<Body>,
-    ) -> Result<Vec<u8>, Failure> {
-        if !schema::is_unary(method) {
+impl CallContext {
+    /// Returns the headers of the equivalent gRPC request, and the body.
+    async fn read_request(&self, request: &mut Request<Body>) -> Result<(HeaderMap, Bytes), Failure> {
+        if !schema::is_unary(&self.method) {
             return Err(unsupported_request("streaming methods need gRPC"));
         }
-        self.access_control.check_method_access(&client.identity(), request.uri().path())?;
+        self.server.access_control.check_method_access(&self.client.identity(), self.uri.path())?;
         let headers = grpc_headers(request.headers())?;
-        let body = connection.read_body(request.body_mut(), self.limits.message_bytes_max).await?;
-        self.wait_for_turn(request.uri().path(), &headers).await?;
+        let body =
+            self.connection.read_body(request.body_mut(), self.server.limits.message_bytes_max).await?;
+        Ok((headers, body))
+    }
+
+    async fn call(&self, grpc_headers: HeaderMap, body: Bytes) -> Result<Vec<u8>, Failure> {
+        let Self { server, connection, client, method, codec, uri } = self;
+        server.wait_for_turn(uri.path(), &grpc_headers).await?;
         let message = codec.decode_request(method.input(), &body)?;
         drop(body);
         let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
@@ -82,20 +124,20 @@ impl HttpServer {
         drop(message);
         let mut grpc_request = Request::new(Body::new(Full::new(frame)));
         *grpc_request.method_mut() = Method::POST;
-        *grpc_request.uri_mut() = request.uri().clone();
-        *grpc_request.headers_mut() = headers;
-        let response = self.call_service(connection, client, grpc_request).await;
+        *grpc_request.uri_mut() = uri.clone();
+        *grpc_request.headers_mut() = grpc_headers;
+        let response = server.call_service(connection, client, grpc_request).await;
         match read_grpc_response(response).await {
             Ok(message) if matches!(codec, Codec::Proto) => Ok(message.into()),
             Ok(message) if message.len() > LARGE_RESPONSE_BYTES => {
                 // JSON can be six times as large. A burst of conversions would starve the other tasks, including the
                 // evicted connections that have yet to free their memory.
                 let _memory = connection.memory().track_memory(message.len());
-                let _turn = self.json_conversion_turn.lock().await;
+                let _turn = server.json_conversion_turn.lock().await;
                 tokio::task::yield_now().await;
-                self.schema.response_to_json(request.uri().path(), &message)
+                server.schema.response_to_json(uri.path(), &message)
             }
-            Ok(message) => self.schema.response_to_json(request.uri().path(), &message),
+            Ok(message) => server.schema.response_to_json(uri.path(), &message),
             Err(status) if is_malformed_message_error(&status) => {
                 Err(invalid_body(&method.input(), "malformed protobuf"))
             }

@@ -1,0 +1,123 @@
+"""An update whose first attempt is not coordinated with the other replicas still takes effect only once."""
+
+import base64
+import json
+import secrets
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.support.cluster import NAMESPACE, Cluster
+from tests.support.polling import wait_until
+from tests.support.web import call_api
+
+
+@pytest.fixture(scope="module")
+def region(binaries, directory):
+    with Cluster(binaries, directory / "marked", eu=3) as cluster:
+        yield cluster.start()
+
+
+class Page:
+    """A request that has loaded a session, and saves its cart."""
+
+    def __init__(self, cluster):
+        cluster.settle()
+        self.cluster = cluster
+        self.key = secrets.token_bytes(16)
+        created = cluster.call("eu", "Create", changes=cart("loaded"), options={"consistency": "CONSISTENCY_ALL"})
+        self.id = created["sessionId"]
+        self.token = created["causalToken"]
+
+    def call(self, node, method, **fields):
+        fields = {"namespace": NAMESPACE, "sessionId": self.id, **fields}
+        return call_api(
+            node.api_port, self.cluster.api_key, f"sojourn.session.v1.SessionService/{method}", fields, None
+        )
+
+    def save(self, node, attempt):
+        key = base64.b64encode(f"sojourn-{attempt}:".encode() + self.key).decode()
+        response = self.call(
+            node, "Update", changes=cart("saved"), options={"idempotencyKey": key, "causalToken": self.token}
+        )
+        return json.loads(response.body).get("reason", "ok")
+
+    def overwrite(self, node):
+        options = {"consistency": "CONSISTENCY_LOCAL_QUORUM"}
+        assert self.call(node, "Update", changes=cart("newer"), options=options).status == 200
+
+    def read(self, node):
+        return json.loads(self.call(node, "Get").body)["session"]["attributes"]["cart"]["text"]
+
+    def saves_without_claim(self, node, attempt="first"):
+        claims = node.metric("sojourn_claimed_writes_total")
+        assert self.save(node, attempt) == "ok"
+        return node.metric("sojourn_claimed_writes_total") == claims
+
+    def save_everywhere(self, node):
+        # A node gets frequent leases only once a request has needed one.
+        wait_until("a first attempt needs no claim", lambda: Page(self.cluster).saves_without_claim(node))
+        assert self.save(node, "first") == "ok"
+        wait_until("all have the write", lambda: all(self.read(it) == "saved" for it in self.cluster.nodes))
+
+
+def cart(text):
+    return {"setAttributes": {"cart": {"text": text}}}
+
+
+def test_nodes_announce_that_they_accept_marks(region):
+    assert Page(region).call(region.nodes[0], "Get").headers["Sojourn-Marked-Attempts"] == "1"
+
+
+def test_retry_and_outdated_first_attempt_are_claimed(region):
+    node = region.nodes[0]
+    retried, outdated = Page(region), Page(region)
+    outdated.overwrite(node)
+    Page(region).save_everywhere(node)
+    assert not retried.saves_without_claim(node, "retry")
+    assert not outdated.saves_without_claim(node)
+
+
+@pytest.mark.parametrize("attempt", ["retry", "first"])
+def test_repeat_at_another_node_does_not_undo_a_later_write(region, attempt):
+    first, second, third = region.nodes
+    page = Page(region)
+    page.save_everywhere(first)
+    page.overwrite(third)
+    assert page.save(second, attempt) == "ok"
+    region.settle()
+    assert page.read(second) == "newer"
+
+
+@pytest.mark.parametrize("has_restarted", [False, True])
+def test_retry_after_a_crash_goes_by_the_record(region, has_restarted):
+    first, second, third = region.nodes
+    unsent, applied, overwritten = (Page(region) for _ in range(3))
+    applied.save_everywhere(first)
+    overwritten.save_everywhere(first)
+    overwritten.overwrite(third)
+    first.kill()
+    if has_restarted:
+        first.restart()
+    try:
+        assert (unsent.save(second, "retry"), unsent.read(second)) == ("ok", "saved")
+        assert (applied.save(second, "retry"), applied.read(second)) == ("ok", "saved")
+        # A first attempt that had to be claimed is known to the other replicas.
+        assert overwritten.save(second, "retry") in ("TIMED_OUT", "ok")
+        assert overwritten.read(second) == "newer"
+    finally:
+        first.restart()
+
+
+def test_first_attempt_that_a_frozen_node_reads_late_does_not_undo_a_later_write(region):
+    first, second, third = region.nodes
+    page = Page(region)
+    with ThreadPoolExecutor() as pool:
+        with first.frozen():
+            late = pool.submit(page.save, first, "first")
+            assert page.save(second, "retry") == "ok"
+            page.overwrite(third)
+        late.result()
+    region.settle()
+    page.save(first, "first")
+    assert [page.read(node) for node in region.nodes] == ["newer"] * 3
