@@ -21,6 +21,24 @@ pub(super) enum AbsenceStage {
     DeleteKeys,
 }
 
+/// A day of the weeks that pass before a workload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Day {
+    pub(super) number: usize,
+    pub(super) kind: DayKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DayKind {
+    Connected,
+    /// The regions' nodes cannot reach each other.
+    Partitioned,
+    /// Clients only read.
+    Quiet,
+    /// Clients only read, and everything that expired has had time to be collected.
+    Last,
+}
+
 /// The current phase of a simulation run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum SimulationPhase {
@@ -113,6 +131,8 @@ pub(super) struct SharedRunState {
     pub(super) planned_session_count: u32,
     pub(super) phase: watch::Sender<SimulationPhase>,
     pub(super) absence_stage: watch::Sender<AbsenceStage>,
+    /// The day whose requests are due. The client resets it when it has finished.
+    pub(super) day: watch::Sender<Option<Day>>,
     /// The region that an overload fault currently targets, if any.
     pub(super) overloaded_region: watch::Sender<Option<usize>>,
     pub(super) backup_step: watch::Sender<BackupStep>,
@@ -202,6 +222,7 @@ impl SharedRunState {
             planned_session_count,
             phase,
             absence_stage: watch::Sender::new(AbsenceStage::NotStarted),
+            day: watch::Sender::new(None),
             overloaded_region,
             backup_step: watch::Sender::new(BackupStep::Idle { last_restore_record_count: 0 }),
             progress: Mutex::default(),

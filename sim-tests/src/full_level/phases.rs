@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::blackboard::{NodeStatusReport, SimulationPhase};
-use super::faults::{FaultScheduler, backdate_clocks, pass_absence};
+use super::faults::{FaultScheduler, backdate_clocks, pass_absence, pass_weeks};
 use super::world::SimulatedWorld;
 use crate::internal::plan::{has_admission_workload, has_redis_workload};
 use crate::internal::record::{NodeState, RecordedSimulationPhase, RunEvent};
@@ -39,6 +39,7 @@ pub(super) fn run_all_phases(world: &mut SimulatedWorld) -> Result<(), Simulatio
     if !has_started {
         return Err(SimulationAborted(format!("the cluster did not start: {}", describe_cluster(world))));
     }
+    pass_weeks(world)?;
     pass_absence(world)?;
     run_chaos_and_heal_phases(world)?;
     if !world.recorder.has_violation() {

@@ -55,13 +55,12 @@ impl Invariant for NoFalseNotFoundInvariant {
 }
 
 /// Returns whether the invariant applies to a "not found" response to `request`. It does not if individual
-/// links had faults, partitions may have moved between nodes, or the session may have been logged out.
+/// links had faults, or the session may have been logged out.
 fn is_not_found_response_checkable(request: &TrackedRequest, oracle: &Oracle) -> bool {
     let nodes = oracle.cluster_history();
     let is_revoke = |other: &TrackedRequest| other.planned_operation.action == Action::Revoke;
     nodes.is_network_healthy_except_region_isolation(request.sent_at_us)
         && (nodes.is_network_healthy() || request.planned_operation.causal_token == CausalTokenChoice::None)
-        && !nodes.may_have_rebalanced()
         && !oracle.possibly_applied_writes(request.planned_operation.session).any(is_revoke)
 }
 

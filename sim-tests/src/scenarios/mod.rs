@@ -21,6 +21,7 @@ mod login_races;
 mod logout_against_touch;
 mod logout_found_done;
 mod logout_race;
+pub(crate) mod marked_saves;
 mod most_nodes_move;
 mod namespace_ended;
 mod newcomers_and_a_short_log;
@@ -33,6 +34,7 @@ mod reads_of_all;
 mod redis_bad_node;
 mod redis_commits;
 mod redis_failover;
+pub(crate) mod redis_growth;
 pub(crate) mod redis_logins;
 mod redis_long_freeze;
 mod redis_membership;
@@ -169,6 +171,9 @@ pub const GENERATED_SCENARIOS: &[Scenario] = &[
     redis_commits::MAJORITY_CRASH,
     redis_membership::SHUTDOWN_ACROSS_CUT_LINK,
     redis_logins::SCENARIO,
+    redis_growth::WEEKS,
+    redis_growth::SHRINKING_SETS,
+    marked_saves::SCENARIO,
 ];
 
 /// Iterates over all scenarios: first the generated ones, then the regression tests.

@@ -47,6 +47,7 @@ scenario_tests! {
     removal_by_a_wrong_clock repair_outlives_writer restarts_behind_a_repair restarts_with_a_slow_clock
     retired_behind_a_cut returning_node rolling_restart status_of_a_failed_disk swizzle_clog
     token_of_a_refused_entry unsynced_write_made_twice use_behind_a_cut wait_for_what_is_over
-    redis_late_commits redis_majority_crash redis_shutdown_across_cut_link redis_logins
+    redis_late_commits redis_majority_crash redis_shutdown_across_cut_link redis_logins redis_weeks
+    redis_shrinking_sets redis_marked_saves
     redis_all_disks_fail redis_stalled_region waits_for_a_transfer wrong_key zone_lost
 }

@@ -8,8 +8,10 @@ use std::time::Duration;
 use sojourn_node::env::{Rng, SeedableRng, StdRng};
 
 use super::redis::{RedisConnection, express_session_key};
-use super::{ClientContext, RETRY_INTERVAL, SimulationPhase, redis_logins};
+use super::{ClientContext, RETRY_INTERVAL, SimulationPhase, marked_saves, redis_logins, shrinking_sets};
 use crate::internal::record::{RedisReply, RunEvent};
+use crate::internal::scenarios::marked_saves::SCENARIO as SAVES_SCENARIO;
+use crate::internal::scenarios::redis_growth::SHRINKING_SETS;
 use crate::internal::scenarios::redis_logins::SCENARIO as LOGINS_SCENARIO;
 
 /// The maximum time between a logout and the session save that races with it, in milliseconds.
@@ -24,6 +26,10 @@ pub(super) async fn run_browsers(context: ClientContext) {
     for number in 0..context.plan.shape.redis_web_users_per_region {
         if context.plan.scenario.as_deref() == Some(LOGINS_SCENARIO.name) {
             tokio::spawn(redis_logins::run_web_user(context.clone(), number));
+        } else if context.plan.scenario.as_deref() == Some(SHRINKING_SETS.name) {
+            tokio::spawn(shrinking_sets::empty_and_refill_set(context.clone(), number));
+        } else if context.plan.scenario.as_deref() == Some(SAVES_SCENARIO.name) {
+            tokio::spawn(marked_saves::run_visitor(context.clone(), number));
         } else {
             tokio::spawn(run_browser(context.clone(), number));
         }
@@ -102,7 +108,7 @@ async fn race_logout_against_save(context: &ClientContext, key: &str, rng: &mut 
 }
 
 /// Opens a Redis connection to the first node of `region`.
-async fn connect_to_region(context: &ClientContext, region: usize) -> Option<RedisConnection> {
+pub(super) async fn connect_to_region(context: &ClientContext, region: usize) -> Option<RedisConnection> {
     let node = context.nodes.lock().iter().find(|node| node.region_index == region).cloned()?;
     RedisConnection::open(context, &node).await
 }

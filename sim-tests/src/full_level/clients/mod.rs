@@ -9,13 +9,16 @@ mod classify;
 mod directory;
 mod feed_pauses;
 mod load;
+mod marked_saves;
 mod redis;
 mod redis_logins;
 mod request;
+mod shrinking_sets;
 mod state_table;
 mod tokens;
 pub(super) mod unauthorized;
 mod watcher;
+mod weeks;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -34,6 +37,7 @@ use super::certificates::CLUSTER_ID;
 use super::config::node_address;
 use super::content::NAMESPACE;
 use super::direct_client::SingleNodeClient;
+use super::faults::has_weeks;
 use super::node::SimNode;
 use crate::env::{NetworkFaultLayer, SimNetwork};
 use crate::internal::plan::{
@@ -122,6 +126,9 @@ impl ClientContext {
         }
         if has_redis_workload(&self.plan) {
             tokio::spawn(redis::run_redis_clients(self.clone()));
+        }
+        if self.region_index == 0 && has_weeks(&self.plan) {
+            tokio::spawn(weeks::run_site(self.clone()));
         }
         if let Some(previous_cluster) = self.previous_cluster.clone() {
             tokio::spawn(admission::run_admission_races(self.clone(), previous_cluster));

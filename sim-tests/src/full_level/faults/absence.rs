@@ -8,6 +8,7 @@ use sojourn_node::store::Crash;
 use super::super::blackboard::AbsenceStage;
 use super::super::world::SimulatedWorld;
 use super::active_fault::{FaultFromClosures, MaybeActiveFault};
+use super::weeks::{WEEKS_MS, has_weeks};
 use crate::internal::plan::{Fault, NodeId};
 use crate::internal::record::RunEvent;
 use crate::run_error::SimulationAborted;
@@ -18,11 +19,11 @@ const SETTLE_MS: u64 = 3_000;
 /// Long enough for the nodes of a random plan to confirm their clocks, and then collect garbage.
 const GARBAGE_COLLECTION_MS: u64 = 12_000;
 
-/// Moves the nodes' clocks into the past if the plan has a long absence. Call this before the first step.
+/// Moves the nodes' clocks into the past if the plan skips time. Call this before the first step.
 pub(in crate::full_level) fn backdate_clocks(world: &SimulatedWorld) {
-    if !absent_nodes(world).is_empty() {
-        world.nodes().iter().for_each(|node| node.clock.backdate(ABSENCE_MS));
-    }
+    let absence_ms = if absent_nodes(world).is_empty() { 0 } else { ABSENCE_MS };
+    let weeks_ms = if has_weeks(&world.plan) { WEEKS_MS } else { 0 };
+    world.nodes().iter().for_each(|node| node.clock.backdate(absence_ms + weeks_ms));
 }
 
 /// Switches off the nodes that the plan has absent, deletes keys that they store, and skips to the present.

@@ -11,11 +11,13 @@ mod membership;
 mod network;
 mod power;
 mod restore;
+mod weeks;
 
 use std::collections::VecDeque;
 
 pub(super) use self::absence::{backdate_clocks, pass_absence};
 use self::active_fault::{ActiveFault, FaultProgress};
+pub(super) use self::weeks::{has_weeks, pass_weeks};
 use super::world::SimulatedWorld;
 use crate::internal::plan::{FaultClass, Plan, PlannedFault};
 use crate::internal::record::RunEvent;

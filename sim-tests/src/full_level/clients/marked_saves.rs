@@ -1,0 +1,138 @@
+//! Saves a rising number as the Node.js package would, and checks that no late attempt lowers it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use sojourn_node::env::{Rng, SeedableRng, StdRng};
+use sojourn_proto::session::v1 as pb;
+use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
+
+use super::{ClientContext, SimulationPhase, client_host_name};
+use crate::full_level::direct_client::SingleNodeClient;
+use crate::internal::record::RunEvent;
+
+const NAMESPACE: &str = "saves";
+const ATTRIBUTE: &str = "number";
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(200);
+const ATTEMPTS_MAX: usize = 30;
+const PAGE_INTERVAL: Duration = Duration::from_millis(60);
+/// The share of first attempts whose response the client does not wait for.
+const LOST_RESPONSE_SHARE: f64 = 0.1;
+
+struct Visitor {
+    context: ClientContext,
+    nodes: Vec<SingleNodeClient>,
+    rng: StdRng,
+    session_id: String,
+    token: Bytes,
+}
+
+pub(super) async fn run_visitor(context: ClientContext, number: u16) -> Option<()> {
+    context.shared_state.wait_for_phase(|phase| *phase > SimulationPhase::Startup).await;
+    let host = client_host_name(context.region_name());
+    let members = context.nodes.lock().clone();
+    let local = members.iter().filter(|node| node.region_index == context.region_index);
+    let nodes: Vec<_> = local.map(|node| SingleNodeClient::new(&host, node).ok()).collect::<Option<_>>()?;
+    let rng = StdRng::seed_from_u64(context.plan.seed ^ u64::from(number) << 8);
+    let mut visitor = Visitor { context, nodes, rng, session_id: String::new(), token: Bytes::new() };
+    while visitor.nodes.len() > 1 && visitor.is_running() {
+        visitor.use_new_session().await;
+        tokio::time::sleep(PAGE_INTERVAL).await;
+    }
+    Some(())
+}
+
+impl Visitor {
+    fn is_running(&self) -> bool {
+        matches!(self.context.shared_state.phase(), SimulationPhase::FaultInjection { .. })
+    }
+
+    fn choose_node(&mut self) -> usize {
+        self.rng.random_range(0..self.nodes.len())
+    }
+
+    /// Returns when the outcome of a save stays unknown, or a crash has lost it.
+    async fn use_new_session(&mut self) -> Option<()> {
+        let node = self.choose_node();
+        let created = self.nodes[node].create_session(NAMESPACE).await.ok()?;
+        (self.session_id, self.token) = (created.session_id, created.causal_token);
+        let mut number = 0;
+        while self.is_running() {
+            let writer = self.save(number + 1).await?;
+            tokio::time::sleep(PAGE_INTERVAL).await;
+            let found = self.read_elsewhere(writer).await?;
+            // Two nodes have had the previous number, so no single crash can lose it.
+            if found < number {
+                let detail = format!("a session went back from save {number} to save {found}");
+                self.context.recorder.record(RunEvent::ViolationDetected { invariant: "G6", detail });
+            }
+            number = (found > number).then_some(found)?;
+        }
+        Some(())
+    }
+
+    /// Returns the node that has acknowledged the save.
+    #[allow(clippy::disallowed_methods, reason = "tasks of a simulated host")]
+    async fn save(&mut self, number: u64) -> Option<usize> {
+        let key: u128 = self.rng.random();
+        for attempt in 0..ATTEMPTS_MAX {
+            let mark = if attempt == 0 { "first" } else { "retry" };
+            let value = pb::Value { kind: Some(pb::value::Kind::Text(number.to_string())) };
+            let request = pb::UpdateRequest {
+                namespace: NAMESPACE.to_owned(),
+                session_id: self.session_id.clone(),
+                changes: Some(pb::Changes {
+                    set_attributes: [(ATTRIBUTE.to_owned(), value)].into(),
+                    ..Default::default()
+                }),
+                options: Some(pb::WriteOptions {
+                    idempotency_key: format!("sojourn-{mark}:{key}").into(),
+                    causal_token: self.token.clone(),
+                    ..Default::default()
+                }),
+                ..Default::default()
+            };
+            let node = self.choose_node();
+            let mut client = SessionServiceClient::new(self.nodes[node].channel());
+            // The request stays in the socket of a paused node.
+            let sent = tokio::spawn(async move { client.update(request).await });
+            if attempt == 0 && self.rng.random_bool(LOST_RESPONSE_SHARE) {
+                continue;
+            }
+            match tokio::time::timeout(ATTEMPT_TIMEOUT, sent).await {
+                Ok(Ok(Ok(response))) => {
+                    self.token = response.into_inner().causal_token;
+                    return Some(node);
+                }
+                Ok(_) => tokio::time::sleep(ATTEMPT_TIMEOUT).await,
+                Err(_) => {}
+            }
+        }
+        None
+    }
+
+    async fn read_elsewhere(&mut self, writer: usize) -> Option<u64> {
+        for _ in 0..ATTEMPTS_MAX {
+            let node = (writer + self.rng.random_range(1..self.nodes.len())) % self.nodes.len();
+            let request = pb::GetRequest {
+                namespace: NAMESPACE.to_owned(),
+                session_id: self.session_id.clone(),
+                options: Some(pb::ReadOptions { causal_token: self.token.clone(), ..Default::default() }),
+            };
+            let mut client = SessionServiceClient::new(self.nodes[node].channel());
+            match tokio::time::timeout(ATTEMPT_TIMEOUT, client.get(request)).await {
+                Ok(Ok(response)) => {
+                    let response = response.into_inner();
+                    self.token = response.causal_token;
+                    return match response.session?.attributes.remove(ATTRIBUTE).and_then(|it| it.kind) {
+                        Some(pb::value::Kind::Text(text)) => text.parse().ok(),
+                        _ => Some(0),
+                    };
+                }
+                Ok(Err(_)) => tokio::time::sleep(ATTEMPT_TIMEOUT).await,
+                Err(_) => {}
+            }
+        }
+        None
+    }
+}
