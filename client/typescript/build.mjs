@@ -1,6 +1,6 @@
 // Compiles the package. npm runs this before it packs it, and when it installs it from a directory or a git URL.
 import { execFileSync, execSync } from "node:child_process";
-import { copyFileSync, existsSync, rmSync, writeFileSync } from "node:fs";
+import { copyFileSync, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 
 const TSC = "node_modules/typescript/bin/tsc";
@@ -8,8 +8,9 @@ const TSC = "node_modules/typescript/bin/tsc";
 const OUTPUT = { stdio: ["ignore", process.stderr, process.stderr] };
 
 process.chdir(fileURLToPath(new URL(".", import.meta.url)));
-// npm links a directory without installing its development dependencies. The flags override inherited settings.
-if (!existsSync(TSC)) {
+const { dependencies, devDependencies } = JSON.parse(readFileSync("package.json", "utf8"));
+// npm links a directory without installing its dependencies. The flags override inherited settings.
+if (!Object.keys({ ...dependencies, ...devDependencies }).every((name) => existsSync(`node_modules/${name}`))) {
   execSync(
     "npm install --prefix . --no-global --include=dev --include=optional --ignore-scripts --no-audit --no-package-lock",
     OUTPUT,

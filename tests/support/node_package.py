@@ -13,7 +13,8 @@ CONNECT_REDIS = ["connect-redis@9.0.0", "redis@6.4.0"]
 
 
 def development_dependencies() -> list[str]:
-    versions = json.loads((ROOT / PACKAGE / "package.json").read_text())["devDependencies"]
+    manifest = json.loads((ROOT / PACKAGE / "package.json").read_text())
+    versions = manifest["dependencies"] | manifest["devDependencies"]
     return [f"{name}@{version}" for name, version in versions.items()]
 
 

@@ -29,6 +29,9 @@ APPLICATION_PACKAGES = [
     *CONNECT_REDIS,
     "@fastify/cookie@11.1.6",
     "@fastify/session@11.2.2",
+    "@opentelemetry/api@1.9.1",
+    "@opentelemetry/instrumentation-undici@0.33.0",
+    "@opentelemetry/sdk-trace-node@2.12.2",
     "compression@1.8.2",
     "esbuild@0.28.2",
     "fastify@5.12.10",
@@ -38,6 +41,13 @@ APPLICATION_PACKAGES = [
     "socket.io@4.8.4",
     "socket.io-client@4.8.4",
 ]
+LOAD_WITHOUT_NEW_GLOBALS = """
+const load = require;
+delete globalThis.require;
+const before = Reflect.ownKeys(globalThis);
+load("sojourn-client");
+assert.deepEqual(Reflect.ownKeys(globalThis), before);
+"""
 NODE_CONFIG = """
 [[http.gateway]]
 name = "shop"
@@ -106,17 +116,18 @@ def test_lint_package_and_an_application_compile(build, application):
     run(build / "node_modules/.bin/tsc", *options, "types.mts", cwd=application)
 
 
-def test_package_has_a_license_and_no_dependencies(tarball, tmp_path):
+def test_package_has_a_license_and_two_dependencies(tarball, tmp_path):
     tools.npm_install(tmp_path, tarball)
-    assert [path.name for path in tmp_path.glob("node_modules/[!.]*")] == ["sojourn-client"]
-    run("node", "--eval", "require('sojourn-client')", cwd=tmp_path)
+    installed = json.loads((tmp_path / "node_modules/.package-lock.json").read_text())["packages"]
+    assert [path.removeprefix("node_modules/") for path in installed] == ["@noble/hashes", "sojourn-client", "undici"]
+    run("node", "--eval", LOAD_WITHOUT_NEW_GLOBALS, cwd=tmp_path)
     assert (tmp_path / "node_modules/sojourn-client/LICENSE").exists()
 
 
 @pytest.mark.parametrize("name", TESTS)
 def test_package(request, application, redis_url, name):
     cluster = request.getfixturevalue("wan_cluster" if name.endswith("-wan") else "cluster")
-    tools.apt("curl")
+    tools.apt("curl", "haproxy", "tinyproxy-bin")
     # The tests must pass the cluster's CA themselves.
     env = {**cluster.environment(), "APP_PORT": reserve_ports(), "REDIS_URL": redis_url, "NODE_EXTRA_CA_CERTS": None}
     run_node_tests(application / f"{name}.test.mjs", env)

@@ -13,6 +13,8 @@ export interface ClientOptions {
   namespace?: string;
   /** The PEM certificates to trust instead of Node's built-in CAs. */
   ca?: string | Buffer;
+  /** An `http://` proxy that tunnels the connections to `https://` URLs. Default: `SOJOURN_PROXY`. */
+  proxy?: string;
   /** The deadline of a request, including all retries. Default: 5,000. */
   timeoutMs?: number;
   /** How long a node may be silent before failover. It doubles after all nodes were tried. Default: 1,000. */
@@ -25,7 +27,11 @@ export interface ClientOptions {
   causalSessionsMax?: number;
 }
 
-export type Config = Required<Omit<ClientOptions, "url" | "urls" | "ca">> & Pick<ClientOptions, "ca"> & { urls: URL[] };
+export interface Config extends Required<Omit<ClientOptions, "url" | "urls" | "ca" | "proxy">> {
+  urls: URL[];
+  ca: ClientOptions["ca"];
+  proxy: URL | undefined;
+}
 
 /** The default of the node's `api.call_timeout_max_ms`. */
 export const TIMEOUT_MS_MAX = 60_000;
@@ -37,6 +43,7 @@ export function resolveConfig(options: ClientOptions): Config {
     apiKey = process.env.SOJOURN_API_KEY,
     namespace = process.env.SOJOURN_NAMESPACE || "default",
     ca,
+    proxy = process.env.SOJOURN_PROXY,
     timeoutMs = 5_000,
     attemptTimeoutMs = 1_000,
     attemptsPerNodeMax = 5,
@@ -53,6 +60,7 @@ export function resolveConfig(options: ClientOptions): Config {
     apiKey: parseApiKey(apiKey),
     namespace,
     ca,
+    proxy: proxy ? parseProxy(proxy) : undefined,
     timeoutMs: checkInteger("timeoutMs", timeoutMs, 1, TIMEOUT_MS_MAX),
     attemptTimeoutMs: checkInteger("attemptTimeoutMs", attemptTimeoutMs, 1, TIMEOUT_MS_MAX),
     attemptsPerNodeMax: checkInteger("attemptsPerNodeMax", attemptsPerNodeMax, 1, 100),
@@ -71,6 +79,12 @@ function parseUrl(address: string): URL {
     throw new UsageError("http:// is allowed only for loopback hosts, because it exposes the API key; use https://");
   }
   return url;
+}
+
+function parseProxy(address: string): URL {
+  const url = URL.canParse(address) ? new URL(address) : undefined;
+  if (url?.protocol === "http:" && url.pathname + url.search + url.hash === "/") return url;
+  throw new UsageError("the proxy must have the form http://HOST:PORT, or http://USER:PASSWORD@HOST:PORT");
 }
 
 function isLoopback(hostname: string): boolean {

@@ -2,21 +2,18 @@ import { randomUUID } from "node:crypto";
 import type { Config } from "./config.js";
 import { errorFromWire, type WireError } from "./error-mapping.js";
 import { RateLimitedError, SojournError, UnavailableError } from "./errors.js";
-import { type Connection, type Exchange, type Handshake, MisdeliveryError } from "./http/connection.js";
+import { type HttpResponse, REQUEST_ID_HEADER } from "./http/connection.js";
+import { MisdeliveryError, ProtocolError, TimeoutError } from "./http/errors.js";
+import { Exchange, type Timing } from "./http/exchange.js";
 import { Pool } from "./http/pool.js";
-import { ProtocolError } from "./http/response-parser.js";
 
 /** The node's deadline is earlier than the client's by up to this much, so that its error arrives in time. */
 const RESPONSE_MARGIN_MS_MAX = 100;
 
-export interface Attempt {
+export interface Attempt extends Timing {
   path: string;
   body: string;
   traceparent: string | undefined;
-  timeoutMs: number;
-  handshake: Handshake;
-  /** The time within which the body must have been sent. */
-  continueTimeoutMs: number;
 }
 
 export interface Failure {
@@ -34,17 +31,23 @@ export type Outcome = { response: unknown } | Failure;
 export class Endpoint {
   readonly #url: URL;
   readonly #pool: Pool;
-  readonly #commonHeaders: string;
+  readonly #commonHeaders: string[];
 
-  constructor(url: URL, config: Config) {
+  constructor(url: URL, { apiKey, ca, proxy, connectionsMax }: Config) {
     this.#url = url;
-    this.#pool = new Pool(url, config);
+    // A proxy would see the API key in a plain request, and its loopback interface may not be ours.
+    const destination = {
+      url,
+      certificateHost: url.hostname,
+      ca,
+      proxy: url.protocol === "https:" ? proxy : undefined,
+    };
+    this.#pool = new Pool(destination, connectionsMax);
     this.#commonHeaders = [
-      `host: ${url.host}`,
-      `authorization: Bearer ${config.apiKey}`,
-      "content-type: application/json",
-      "connect-protocol-version: 1",
-    ].join("\r\n");
+      ...["authorization", `Bearer ${apiKey}`],
+      ...["content-type", "application/json"],
+      ...["connect-protocol-version", "1"],
+    ];
   }
 
   get mayHaveSeveralAddresses(): boolean {
@@ -52,65 +55,41 @@ export class Endpoint {
   }
 
   /** Sends one request, without retries. */
-  send(attempt: Attempt): Promise<Outcome> {
-    return new Promise((resolve) => {
-      const { timeoutMs, continueTimeoutMs } = attempt;
-      let connection: Connection | undefined;
-      let isSent = false;
-      const settle = (outcome: Outcome): void => {
-        clearTimeout(timer);
-        clearTimeout(continueTimer);
-        resolve(outcome);
+  async send(attempt: Attempt): Promise<Outcome> {
+    const { path, body, timeoutMs, traceparent } = attempt;
+    const requestId = randomUUID();
+    const nodeTimeoutMs = Math.ceil(timeoutMs - Math.min(timeoutMs / 10, RESPONSE_MARGIN_MS_MAX));
+    const headers = [...this.#commonHeaders, REQUEST_ID_HEADER, requestId, "connect-timeout-ms", `${nodeTimeoutMs}`];
+    if (traceparent !== undefined) headers.push("traceparent", traceparent);
+    const exchange = new Exchange(this.#pool, { method: "POST", path, headers, body, requestId });
+    let response: HttpResponse;
+    try {
+      response = await exchange.run(attempt);
+    } catch (cause) {
+      return {
+        error: this.#fromCause(cause as Error),
+        mayHaveBeenApplied: exchange.isSent,
+        wasConnectionStale: exchange.wasConnectionStale,
+        wasMisdelivered: cause instanceof MisdeliveryError,
       };
-      const timeOut = (): void => {
-        const error = this.#unavailable("deadline_exceeded", "TIMED_OUT", "did not respond in time");
-        settle({ error, mayHaveBeenApplied: isSent });
-        if (connection) connection.abandon();
-        else this.#pool.cancel(exchange);
-      };
-      const timer = setTimeout(timeOut, timeoutMs);
-      const continueTimer = continueTimeoutMs < timeoutMs ? setTimeout(timeOut, continueTimeoutMs) : undefined;
-      const requestId = randomUUID();
-      const exchange: Exchange = {
-        head: this.#head(attempt, requestId),
-        requestId,
-        body: attempt.body,
-        handshake: attempt.handshake,
-        onConnection: (assigned) => {
-          connection = assigned;
-        },
-        onSent: () => {
-          clearTimeout(continueTimer);
-          isSent = true;
-        },
-        onResponse: (status, text) => settle(this.#parse(status, text, isSent)),
-        onError: (cause, wasConnectionStale) => {
-          const wasMisdelivered = cause instanceof MisdeliveryError;
-          const error =
-            wasMisdelivered || cause instanceof ProtocolError
-              ? this.#unavailable("unavailable", "BAD_RESPONSE", `returned ${cause.message}`)
-              : this.#unavailable("unavailable", "CONNECTION_FAILED", `failed: ${cause.code ?? cause.name}`);
-          settle({ error, mayHaveBeenApplied: isSent, wasConnectionStale, wasMisdelivered });
-        },
-      };
-      this.#pool.send(exchange);
-    });
+    }
+    return this.#parse(response, exchange.isSent);
   }
 
   close(): void {
     this.#pool.close();
   }
 
-  /** The API key and the trace context have been checked for line breaks. */
-  #head({ path, body, timeoutMs, traceparent }: Attempt, requestId: string): string {
-    const nodeTimeoutMs = Math.ceil(timeoutMs - Math.min(timeoutMs / 10, RESPONSE_MARGIN_MS_MAX));
-    let head = `POST ${path} HTTP/1.1\r\n${this.#commonHeaders}\r\nsojourn-request-id: ${requestId}\r\n`;
-    head += `content-length: ${Buffer.byteLength(body)}\r\nconnect-timeout-ms: ${nodeTimeoutMs}\r\n`;
-    if (traceparent !== undefined) head += `traceparent: ${traceparent}\r\n`;
-    return head;
+  #fromCause(cause: NodeJS.ErrnoException): SojournError {
+    const { code, name, message } = cause;
+    if (cause instanceof TimeoutError) {
+      return this.#unavailable("deadline_exceeded", "TIMED_OUT", "did not respond in time");
+    }
+    if (cause instanceof ProtocolError) return this.#unavailable("unavailable", "BAD_RESPONSE", `returned ${message}`);
+    return this.#unavailable("unavailable", "CONNECTION_FAILED", `failed: ${code ?? name}`);
   }
 
-  #parse(status: number, text: string, isSent: boolean): Outcome {
+  #parse({ status, text }: HttpResponse, isSent: boolean): Outcome {
     const body = parseObject(text);
     if (body && status === 200) return { response: body };
     if (body && "reason" in body && "code" in body) {

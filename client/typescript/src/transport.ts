@@ -109,14 +109,14 @@ export class Transport {
     const availableMs = request.allowStale && causalToken ? Math.ceil(remainingMs / 2) : remainingMs;
     // Even an idempotent write must not wait in a hanging node's socket. The node would apply it once it resumes, and
     // overwrite whatever the caller has written since the failover.
-    const retryableHandshake = request.effect === "read" ? "never" : "unless-just-responded";
+    const retryableProbing = request.effect === "read" ? "never" : "unless-just-responded";
     return {
       path: request.path,
       body: stringifyMessage(request.message(causalToken)),
       traceparent: request.traceparent,
       timeoutMs: needsWholeDeadline ? availableMs : Math.min(silenceMs, availableMs),
-      handshake: needsWholeDeadline ? "always" : retryableHandshake,
-      continueTimeoutMs: silenceMs,
+      probing: needsWholeDeadline ? "always" : retryableProbing,
+      sendTimeoutMs: silenceMs,
     };
   }
 }

@@ -1,14 +1,13 @@
 // Every method of the client, and its typed errors.
 import assert from "node:assert/strict";
 import { createPublicKey, verify } from "node:crypto";
-import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { test } from "node:test";
 import { inspect } from "node:util";
 import * as sojourn from "sojourn-client";
-import { apiKey, data, urls } from "./cluster.mjs";
+import { apiKey, urls } from "./cluster.mjs";
 import { startProxy } from "./proxy.mjs";
-import { connect, eu, fails, uniqueName, us } from "./support.mjs";
+import { connect, eu, fails, nodeTls, uniqueName, us } from "./support.mjs";
 
 test("require and import return the same classes", () => {
   assert.equal(createRequire(import.meta.url)("sojourn-client").SessionEndedError, sojourn.SessionEndedError);
@@ -147,7 +146,13 @@ test("invalid usage is rejected before anything is sent", async (t) => {
   for (const url of ["http://sojourn.example:7301", "http://127.0.0.1.example", "https://a:b@localhost", "localhost"]) {
     assert.throws(() => connect(url), sojourn.UsageError);
   }
-  for (const options of [{ apiKey: "" }, { apiKey: "a\nb" }, { timeoutMs: 0 }, { timeout: 5 }]) {
+  for (const options of [
+    { apiKey: "" },
+    { apiKey: "a\nb" },
+    { timeoutMs: 0 },
+    { timeout: 5 },
+    { proxy: "socks5://a:1" },
+  ]) {
     assert.throws(() => connect(urls.eu, options), sojourn.UsageError);
   }
   const proxy = await startProxy(t, urls.eu);
@@ -163,7 +168,7 @@ test("invalid usage is rejected before anything is sent", async (t) => {
 });
 
 test("TLS needs the right CA", async (t) => {
-  const [ca, cert, key] = ["ca.pem", "eu-1.pem", "eu-1.key"].map((name) => readFileSync(`${data}/tls/${name}`));
+  const { ca, cert, key } = nodeTls();
   const proxy = await startProxy(t, urls.eu, { tls: { cert, key } });
   await fails(connect(proxy.url, { attemptsPerNodeMax: 1 }).create(), sojourn.UnavailableError, "CONNECTION_FAILED");
   assert.deepEqual(proxy.requests, []);

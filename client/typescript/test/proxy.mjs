@@ -6,15 +6,16 @@ import { listen } from "./support.mjs";
 
 /**
  * `intercept` gets each request after the node has served it, with its number from 1. It can return a function that
- * handles the response instead of the proxy.
+ * handles the response instead of the proxy. The proxy responds to probes itself, and does not record them.
  */
 export async function startProxy(t, target, { intercept = () => undefined, tls } = {}) {
   const requests = [];
   const forward = async (request, response) => {
+    if (request.method === "HEAD") return response.writeHead(200, { "content-length": 0 }).end();
     const body = await buffer(request);
     const seen = { method: request.url.split("/").at(-1), headers: request.headers, message: JSON.parse(body) };
     const number = requests.push(seen);
-    const { expect: _, ...headers } = request.headers;
+    const { headers } = request;
     http
       .request(target + request.url, { method: "POST", headers }, (served) => {
         const replacement = intercept(seen, number);

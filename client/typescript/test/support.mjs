@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
+import { readFileSync } from "node:fs";
 import { Sojourn } from "sojourn-client";
 import { apiKey, data, output, run, urls, waitUntil } from "./cluster.mjs";
 
@@ -52,6 +53,12 @@ export async function listen(t, server, scheme = "http") {
   await once(server.listen(0, "127.0.0.1"), "listening");
   t.after(() => server.close().closeAllConnections());
   return `${scheme}://127.0.0.1:${server.address().port}`;
+}
+
+/** The cluster's CA, and a certificate for 127.0.0.1 and localhost. */
+export function nodeTls() {
+  const [ca, cert, key] = ["ca.pem", "eu-1.pem", "eu-1.key"].map((name) => readFileSync(`${data}/tls/${name}`));
+  return { ca, cert, key };
 }
 
 export function deferred() {

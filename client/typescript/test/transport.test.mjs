@@ -17,7 +17,8 @@ async function startRelay(t, deliver) {
   const sockets = new Set();
   const server = http.createServer((request, response) => {
     sockets.add(request.socket);
-    const { expect: _, ...headers } = request.headers;
+    if (request.method === "HEAD") return response.writeHead(200, { "content-length": 0 }).end();
+    const { headers } = request;
     request.pipe(http.request(urls.eu + request.url, { method: "POST", headers }, (it) => deliver(it, response)));
   });
   return { client: connect(await listen(t, server)), sockets };
@@ -84,7 +85,7 @@ test("overload exhausts the retry budget, except for logouts", async (t) => {
   let count = 0;
   const body = JSON.stringify({ code: "resource_exhausted", reason: "OVERLOADED", message: "busy" });
   const server = http.createServer((request, response) => {
-    count += 1;
+    if (request.method === "POST") count += 1;
     request.resume().on("end", () => response.writeHead(429, { "content-type": "application/json" }).end(body));
   });
   const client = connect(await listen(t, server), { attemptsPerNodeMax: 2 });

@@ -6,6 +6,8 @@ export class Addresses {
   /** The most recent failure is last. */
   #failed: string[] = [];
   mayBeSeveral: boolean;
+  /** Lookups cannot be canceled, so they may outlast their connections. */
+  pendingLookups = 0;
 
   constructor({ hostname }: URL) {
     // A URL has its IPv6 address in brackets.
@@ -15,7 +17,9 @@ export class Addresses {
   /** Returns the `lookup` option for a socket, which reports the address that the socket tries first. */
   lookup(onResolved: (address: string | undefined) => void): LookupFunction {
     return (host, options, callback) => {
+      this.pendingLookups += 1;
       dns.lookup(host, { ...options, all: true }, (error, resolved) => {
+        this.pendingLookups -= 1;
         if (error) return callback(error, []);
         this.mayBeSeveral = resolved.length > 1;
         this.#failed = this.#failed.filter((failed) => resolved.some(({ address }) => address === failed));

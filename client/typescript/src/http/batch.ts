@@ -6,7 +6,7 @@ let pending: (() => void)[] = [];
  * Runs `action` after the event loop's next I/O phase, together with all others.
  *
  * Separate callbacks would each run a request's whole promise chain. In one callback, concurrent requests take each
- * step together, which makes better use of the CPU's caches. Writes in a burst also wake the receiver less often.
+ * step together, which makes better use of the CPU's caches.
  */
 export function inNextBatch(action: () => void): void {
   // Fake timers replace `setImmediate`, but not this equivalent. One lost callback would block all later batches.

@@ -1,77 +1,92 @@
-import type { Config } from "../config.js";
 import { Addresses } from "./addresses.js";
-import { Connection, type ConnectionOwner, connectionError, type Exchange } from "./connection.js";
+import { Connection } from "./connection.js";
+import { connectionError } from "./errors.js";
+import { type Destination, Link } from "./link.js";
 
-const IDLE_TIMEOUT_MS = 20_000;
-const SWEEP_INTERVAL_MS = 5_000;
+export interface Waiter {
+  onConnection(connection: Connection): void;
+  onError(cause: Error): void;
+}
 
-/** The connections to one URL. Requests beyond the limit wait in order of arrival. */
-export class Pool implements ConnectionOwner {
+/**
+ * Lends out the connections to one URL. Requests beyond the limit wait in order of arrival.
+ *
+ * undici's own pool can neither send two requests on the same connection, nor remove one from its queue.
+ */
+export class Pool {
   readonly addresses: Addresses;
-  readonly #url: URL;
-  readonly #config: Config;
   readonly #open = new Set<Connection>();
-  readonly #waiting = new Set<Exchange>();
+  readonly #waiting = new Set<Waiter>();
   /** The most recently used one is reused first, so that the others can time out. */
   #idle: Connection[] = [];
-  #sweeper: NodeJS.Timeout | undefined;
 
-  constructor(url: URL, config: Config) {
-    this.addresses = new Addresses(url);
-    this.#url = url;
-    this.#config = config;
+  constructor(
+    readonly destination: Destination,
+    readonly connectionsMax: number,
+  ) {
+    this.addresses = new Addresses(destination.proxy ?? destination.url);
   }
 
-  send(exchange: Exchange): void {
-    const connection = this.#idle.pop() ?? this.#connect();
-    if (connection) connection.send(exchange);
-    else this.#waiting.add(exchange);
+  get isBusy(): boolean {
+    return this.#open.size > this.#idle.length;
   }
 
-  cancel(exchange: Exchange): void {
-    this.#waiting.delete(exchange);
+  /** Returns `undefined` if all connections are in use. */
+  take(): Connection | undefined {
+    return this.#idle.pop() ?? this.#connect();
+  }
+
+  enqueue(waiter: Waiter): void {
+    this.#waiting.add(waiter);
+  }
+
+  dequeue(waiter: Waiter): void {
+    this.#waiting.delete(waiter);
+  }
+
+  release(connection: Connection): void {
+    if (!connection.link.isReusable) {
+      connection.close(connectionError("ECONNRESET"));
+      return;
+    }
+    this.#idle.push(connection);
+    this.#serveNext();
+  }
+
+  /** Closes a connection after a failure that other connections to its address would probably repeat. */
+  abandon(connection: Connection, cause: Error): void {
+    const { address } = connection.link;
+    if (address !== undefined) this.addresses.markFailed(address);
+    for (const idle of this.#idle) if (idle.link.address === address) idle.close(cause);
+    connection.close(cause);
   }
 
   close(): void {
-    for (const exchange of this.#waiting) exchange.onError(connectionError("ECONNABORTED"), false);
+    const cause = connectionError("ECONNABORTED");
+    for (const waiter of this.#waiting) waiter.onError(cause);
     this.#waiting.clear();
-    for (const connection of this.#open) connection.close();
-  }
-
-  onIdle(connection: Connection): void {
-    this.#idle.push(connection);
-    this.#sendNext();
-  }
-
-  onAddressFailed(address: string): void {
-    this.addresses.markFailed(address);
-    for (const connection of this.#idle) if (connection.address === address) connection.close();
-  }
-
-  onClosed(connection: Connection): void {
-    this.#open.delete(connection);
-    this.#idle = this.#idle.filter((other) => other !== connection);
-    if (this.#open.size === 0) clearInterval(this.#sweeper);
-    this.#sendNext();
-  }
-
-  #sendNext(): void {
-    const [next] = this.#waiting;
-    if (!next) return;
-    this.#waiting.delete(next);
-    this.send(next);
+    for (const connection of this.#open) connection.close(cause);
   }
 
   #connect(): Connection | undefined {
-    if (this.#open.size >= this.#config.connectionsMax) return undefined;
-    const connection = new Connection(this.#url, this.#config.ca, this);
-    if (this.#open.size === 0) this.#sweeper = setInterval(() => this.#sweep(), SWEEP_INTERVAL_MS).unref();
+    if (this.#open.size >= this.connectionsMax) return undefined;
+    const link = new Link(this.destination, this.addresses);
+    const connection = new Connection(this.destination.url, link, (closed) => this.#remove(closed));
     this.#open.add(connection);
     return connection;
   }
 
-  #sweep(): void {
-    const cutoff = performance.now() - IDLE_TIMEOUT_MS;
-    for (const connection of this.#idle) if ((connection.idleSince ?? 0) < cutoff) connection.close();
+  #remove(connection: Connection): void {
+    this.#open.delete(connection);
+    this.#idle = this.#idle.filter((other) => other !== connection);
+    this.#serveNext();
+  }
+
+  #serveNext(): void {
+    const [next] = this.#waiting;
+    const connection = next && this.take();
+    if (!connection) return;
+    this.#waiting.delete(next);
+    next.onConnection(connection);
   }
 }
