@@ -24,6 +24,7 @@ from tests.support.redis_server import running_redis
 PACKAGE = ROOT / "client/typescript"
 PAGES = [ROOT / "docs/guides/node.md", ROOT / "docs/guides/express.md", PACKAGE / "README.md"]
 TESTS = sorted(file.name.removesuffix(".test.mjs") for file in PACKAGE.glob("test/*.test.mjs"))
+CLUSTER_BY_TEST = {"express-wan": "wan_cluster", "routing-cluster": "six_node_cluster"}
 APPLICATION_PACKAGES = [
     *EXPRESS,
     *CONNECT_REDIS,
@@ -92,6 +93,12 @@ def wan_cluster(binaries, tmp_path):
         yield cluster.up("--wan", "40ms")
 
 
+@pytest.fixture
+def six_node_cluster(binaries, tmp_path):
+    with Cluster(binaries, tmp_path, eu=6) as cluster:
+        yield cluster.up()
+
+
 @pytest.fixture(scope="module")
 def redis_url():
     tools.apt("redis-server")
@@ -126,8 +133,9 @@ def test_package_has_a_license_and_two_dependencies(tarball, tmp_path):
 
 @pytest.mark.parametrize("name", TESTS)
 def test_package(request, application, redis_url, name):
-    cluster = request.getfixturevalue("wan_cluster" if name.endswith("-wan") else "cluster")
+    cluster = request.getfixturevalue(CLUSTER_BY_TEST.get(name, "cluster"))
     tools.apt("curl", "haproxy", "tinyproxy-bin")
     # The tests must pass the cluster's CA themselves.
     env = {**cluster.environment(), "APP_PORT": reserve_ports(), "REDIS_URL": redis_url, "NODE_EXTRA_CA_CERTS": None}
+    env["OPERATIONS_PORTS"] = ",".join(str(node.operations_port) for node in cluster.nodes)
     run_node_tests(application / f"{name}.test.mjs", env)

@@ -25,7 +25,7 @@ export function createCall(given: options.CreateOptions): Call {
     loginProof,
     changes,
   };
-  return sessionWrite("Create", effect, fields, write);
+  return { ...sessionWrite("Create", effect, fields, write), sessionId: id };
 }
 
 export function sessionWrite(
@@ -64,9 +64,15 @@ export function plainRead(path: string, message: object, given: options.RequestO
   return { path, effect: "read", message: () => message, ...encode.delivery(given) };
 }
 
-export function tokenCall(method: string, effect: Call["effect"], fields: object, given: options.TokenOptions): Call {
+export function tokenCall(
+  method: string,
+  effect: Call["effect"],
+  fields: { idempotencyKey?: string },
+  given: options.TokenOptions,
+): Call {
   const { audience, lifetimeMs, keyThumbprint, certificateThumbprint, causalToken, allowStale, ...rest } = given;
   const claims = { audience, lifetimeMs, keyThumbprint, certificateThumbprint };
   const message = (token?: string): object => ({ ...fields, ...claims, causalToken: token });
-  return { path: `${TOKENS}/${method}`, effect, message, causalToken, allowStale, ...encode.delivery(rest) };
+  const delivery = encode.delivery(rest, false, fields.idempotencyKey);
+  return { path: `${TOKENS}/${method}`, effect, message, causalToken, allowStale, ...delivery };
 }

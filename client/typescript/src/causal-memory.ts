@@ -1,3 +1,5 @@
+import { withoutRotation } from "./session-id.js";
+
 /** A node can crash and lose a write. This bounds how long that write's token makes a session unreadable. */
 const TOKEN_LIFETIME_MS = 60_000;
 
@@ -20,8 +22,7 @@ export class CausalMemory {
   }
 }
 
-/** All IDs of a session share the part before `~`, so a rotation's token also applies to the old ID. */
+/** A rotation's token also applies to the old ID. */
 export function sessionKey(namespace: string, sessionId: string): string {
-  const end = sessionId.indexOf("~");
-  return `${namespace}/${end < 0 ? sessionId : sessionId.slice(0, end)}`;
+  return `${namespace}/${withoutRotation(sessionId)}`;
 }

@@ -135,7 +135,8 @@ export class Sojourn {
     token: string,
     given: options.RequestOptions & options.WaitOptions = {},
   ): Promise<results.Receipt> {
-    return decode.receipt(await this.#rpc.inNamespace(receiptRead(SESSIONS, { sessionId: id }, token, given)));
+    const call = receiptRead(SESSIONS, { sessionId: id }, token, given);
+    return decode.receipt(await this.#rpc.inNamespace({ ...call, sessionId: id }));
   }
 
   /** Lists a user's sessions, newest login first. */
@@ -214,7 +215,7 @@ export class Sojourn {
     const { set, login, loginProof, ...rest } = given;
     const message = { sessionId: id, changes: encode.changes({ set, login }).changes, loginProof };
     const call = plainRead(`${ADOPTIONS}/CheckPreviousSession`, message, rest);
-    return (await this.#rpc.inNamespace<{ renewalProof: string }>(call)).renewalProof;
+    return (await this.#rpc.inNamespace<{ renewalProof: string }>({ ...call, sessionId: id })).renewalProof;
   }
 
   /** Returns the namespace's policy. */

@@ -1,5 +1,5 @@
-import { isIPv4 } from "node:net";
 import { UsageError } from "./errors.js";
+import { findUrlProblem } from "./urls.js";
 import { checkInteger, rejectUnknownOptions } from "./validation.js";
 
 export interface ClientOptions {
@@ -15,6 +15,8 @@ export interface ClientOptions {
   ca?: string | Buffer;
   /** An `http://` proxy that tunnels the connections to `https://` URLs. Default: `SOJOURN_PROXY`. */
   proxy?: string;
+  /** Whether to send requests directly to replicas that are reachable. Default: true, unless `SOJOURN_ROUTING=off`. */
+  routing?: boolean;
   /** The deadline of a request, including all retries. Default: 5,000. */
   timeoutMs?: number;
   /** How long a node may be silent before failover. It doubles after all nodes were tried. Default: 1,000. */
@@ -44,6 +46,7 @@ export function resolveConfig(options: ClientOptions): Config {
     namespace = process.env.SOJOURN_NAMESPACE || "default",
     ca,
     proxy = process.env.SOJOURN_PROXY,
+    routing,
     timeoutMs = 5_000,
     attemptTimeoutMs = 1_000,
     attemptsPerNodeMax = 5,
@@ -61,6 +64,7 @@ export function resolveConfig(options: ClientOptions): Config {
     namespace,
     ca,
     proxy: proxy ? parseProxy(proxy) : undefined,
+    routing: parseRouting(routing),
     timeoutMs: checkInteger("timeoutMs", timeoutMs, 1, TIMEOUT_MS_MAX),
     attemptTimeoutMs: checkInteger("attemptTimeoutMs", attemptTimeoutMs, 1, TIMEOUT_MS_MAX),
     attemptsPerNodeMax: checkInteger("attemptsPerNodeMax", attemptsPerNodeMax, 1, 100),
@@ -69,16 +73,10 @@ export function resolveConfig(options: ClientOptions): Config {
   };
 }
 
-// The messages do not quote the URL, because a mistyped one may contain a secret.
 function parseUrl(address: string): URL {
-  const url = URL.canParse(address) ? new URL(address) : undefined;
-  if (!url || !["http:", "https:"].includes(url.protocol) || url.href !== `${url.origin}/`) {
-    throw new UsageError("a URL must have the form https://HOST:PORT, without credentials, a path or a query");
-  }
-  if (url.protocol === "http:" && !isLoopback(url.hostname)) {
-    throw new UsageError("http:// is allowed only for loopback hosts, because it exposes the API key; use https://");
-  }
-  return url;
+  const problem = findUrlProblem(address);
+  if (problem) throw new UsageError(problem);
+  return new URL(address);
 }
 
 function parseProxy(address: string): URL {
@@ -87,8 +85,12 @@ function parseProxy(address: string): URL {
   throw new UsageError("the proxy must have the form http://HOST:PORT, or http://USER:PASSWORD@HOST:PORT");
 }
 
-function isLoopback(hostname: string): boolean {
-  return hostname === "localhost" || hostname === "[::1]" || (isIPv4(hostname) && hostname.startsWith("127."));
+function parseRouting(routing: unknown): boolean {
+  if (typeof routing === "boolean") return routing;
+  if (routing !== undefined) throw new UsageError("routing must be true or false");
+  const setting = process.env.SOJOURN_ROUTING || "on";
+  if (setting !== "on" && setting !== "off") throw new UsageError("SOJOURN_ROUTING must be on or off");
+  return setting === "on";
 }
 
 function parseApiKey(apiKey: string | undefined): string {

@@ -8,31 +8,37 @@ import { checkInteger, rejectUnknownOptions } from "./validation.js";
 import type * as wire from "./wire.js";
 
 const KEY_BYTES = 16;
+/** Its length is a multiple of 3, so a key in base64 starts with it too. */
+const PINNED_KEY_PREFIX = bytes("sojourn-pinned:");
 /** Random bytes are fetched in bulk, because each call has a high fixed cost. */
 let unusedRandom = Buffer.alloc(0);
 
 /** The settings of a request that are not part of its message. */
-export type Delivery = Pick<Request, "timeoutMs" | "traceparent" | "waitsForReplicas"> & options.RequestOptions;
+export interface Delivery extends Pick<Request, "waitsForReplicas">, options.RequestOptions {
+  /** Whether the idempotency key protects only retries at the same node, so that routing must not choose another. */
+  isPinned?: boolean;
+}
 
 /** Takes the last options of a request, and rejects any that remain. */
-export function delivery(given: options.RequestOptions, waitsForReplicas = false): Delivery {
+export function delivery(given: options.RequestOptions, waitsForReplicas = false, encodedKey = ""): Delivery {
   const { namespace, timeoutMs, traceparent, ...rest } = given;
   rejectUnknownOptions(rest);
   if (traceparent !== undefined && !/^[!-~]{1,512}$/.test(traceparent)) {
     throw new UsageError("traceparent must be a W3C trace context");
   }
-  return { namespace, timeoutMs, traceparent, waitsForReplicas };
+  return { namespace, timeoutMs, traceparent, waitsForReplicas, isPinned: encodedKey.startsWith(PINNED_KEY_PREFIX) };
 }
 
 export function write(given: options.WriteOptions, waits = false): { options: object; delivery: Delivery } {
   const { consistency, durability, idempotencyKey: key, ...rest } = given;
+  const encodedKey = idempotencyKey(key);
   return {
     options: {
       consistency: enumValue("CONSISTENCY", consistency),
       durability: enumValue("DURABILITY", durability),
-      idempotencyKey: idempotencyKey(key),
+      idempotencyKey: encodedKey,
     },
-    delivery: delivery(rest, waits || involvesOtherReplicas(consistency)),
+    delivery: delivery(rest, waits || involvesOtherReplicas(consistency), encodedKey),
   };
 }
 

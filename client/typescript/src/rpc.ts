@@ -9,7 +9,10 @@ import type * as wire from "./wire.js";
 
 export type Call = Pick<Request, "path" | "effect" | "message" | "retryLookup" | "onStale"> &
   encode.Delivery &
-  CausalOptions;
+  CausalOptions & {
+    /** The session ID in the message, for routing. */
+    sessionId?: string;
+  };
 
 /** Adds the namespace to requests, and carries causal tokens from each response to the session's next request. */
 export class Rpc {
@@ -25,15 +28,23 @@ export class Rpc {
 
   /** Sends a request that belongs to no namespace. */
   async global<Response>(call: Call): Promise<Response> {
-    return this.#send(call, {}, call.causalToken);
+    return this.#send(call, {}, call.causalToken, undefined);
   }
 
-  async inNamespace<Response>(call: Call): Promise<Response> {
-    return this.#send(call, { namespace: call.namespace ?? this.#namespace }, call.causalToken);
+  /** `placement` applies if the call names no session. */
+  async inNamespace<Response>(call: Call, placement?: "any-node"): Promise<Response> {
+    const { sessionId, causalToken } = call;
+    const namespace = call.namespace ?? this.#namespace;
+    return this.#send(
+      call,
+      { namespace },
+      causalToken,
+      typeof sessionId === "string" ? { namespace, sessionId } : placement,
+    );
   }
 
   async createSession(call: Call): Promise<wire.CreateResponse> {
-    const response = await this.inNamespace<wire.CreateResponse>(call);
+    const response = await this.inNamespace<wire.CreateResponse>(call, "any-node");
     this.#causalMemory.set(
       sessionKey(call.namespace ?? this.#namespace, response.sessionId),
       decode.token(response.causalToken),
@@ -47,7 +58,8 @@ export class Rpc {
     const key = sessionKey(namespace, sessionId);
     const remembered = this.#causalMemory.get(key);
     try {
-      const response = await this.#send<Response>(call, { namespace, sessionId }, call.causalToken ?? remembered);
+      const address = { namespace, sessionId };
+      const response = await this.#send<Response>(call, address, call.causalToken ?? remembered, address);
       // A slow read must not replace the token of a write that completed in the meantime.
       if (call.effect !== "read" || this.#causalMemory.get(key) === remembered) {
         this.#causalMemory.set(key, decode.token(response.causalToken));
@@ -65,10 +77,16 @@ export class Rpc {
     this.#transport.close();
   }
 
-  #send<Response>(call: Call, address: object, causalToken: string | undefined): Promise<Response> {
+  #send<Response>(
+    call: Call,
+    address: object,
+    causalToken: string | undefined,
+    placement: Request["placement"],
+  ): Promise<Response> {
     // On hot paths, `Object.assign` is much faster than a spread that is followed by more properties.
     const request: Request = Object.assign({}, call);
     request.causalToken = causalToken === undefined ? undefined : encode.token("causalToken", causalToken);
+    request.placement = call.isPinned ? undefined : placement;
     request.message = (token) => Object.assign({}, address, call.message(token));
     return this.#transport.call(request) as Promise<Response>;
   }

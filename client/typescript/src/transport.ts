@@ -1,9 +1,10 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Config, TIMEOUT_MS_MAX } from "./config.js";
-import { type Attempt, Endpoint, type Failure } from "./endpoint.js";
+import type { Attempt, Failure } from "./endpoint.js";
 import { EndpointSelector } from "./endpoint-selector.js";
 import { NotYetError, OutcomeUnknownError, type SojournError, UnavailableError, UsageError } from "./errors.js";
 import { RetryBudget } from "./retry-budget.js";
+import type { Placement } from "./routing/router.js";
 import { checkInteger, stringifyMessage } from "./validation.js";
 
 const BACKOFF_BASE_MS = 50;
@@ -22,6 +23,7 @@ export interface Request {
   effect: Effect;
   /** Builds the message. The argument is the causal token in base64, unless an attempt goes without it. */
   message: (causalToken: string | undefined) => object;
+  placement?: Placement;
   causalToken?: string;
   /** Whether to drop the causal token once a node has rejected it or waited for it in vain. */
   allowStale?: boolean;
@@ -42,7 +44,7 @@ export class Transport {
 
   constructor(config: Config) {
     this.#config = config;
-    this.#selector = new EndpointSelector(config.urls.map((url) => new Endpoint(url, config)));
+    this.#selector = new EndpointSelector(config);
   }
 
   async call(request: Request): Promise<unknown> {
@@ -54,21 +56,24 @@ export class Transport {
 
     for (let round = 0; ; round += 1) {
       let retryAfterMs = 0;
-      let untried = this.#selector.endpoints.length;
-      for (const endpoint of this.#selector.round()) {
-        untried -= 1;
+      for (const { endpoint, isLast } of this.#selector.round(request.placement)) {
         for (;;) {
           if (this.#isClosed) throw failures.unknownOutcome ?? new UsageError("the client is closed");
           if (remainingMs() <= 0) throw failures.mostInformative();
           // However short the deadline is, a silent node leaves time for the next one.
           const hasNextAddress = round === 0 && this.#config.attemptsPerNodeMax > 1 && endpoint.mayHaveSeveralAddresses;
-          const shareMs = untried > 0 || hasNextAddress ? Math.ceil(remainingMs() / 2) : remainingMs();
+          const shareMs = !isLast || hasNextAddress ? Math.ceil(remainingMs() / 2) : remainingMs();
           const silenceMs = Math.min(this.#config.attemptTimeoutMs * 2 ** round, shareMs);
           const outcome = await endpoint.send(this.#attempt(request, causalToken, silenceMs, remainingMs()));
+          this.#selector.noteRoutesEpoch(outcome.routesEpoch);
           if ("response" in outcome) {
             this.#selector.markHealthy(endpoint);
             this.#retryBudget.recordSuccess();
             return outcome.response;
+          }
+          if (outcome.wasMisdirected) {
+            this.#selector.markFailed(endpoint);
+            break;
           }
           const { error } = outcome;
           const triesOnce = request.retryLookup === false && !causalToken;
@@ -82,7 +87,7 @@ export class Transport {
             continue;
           }
           if (triesOnce && error instanceof NotYetError) throw error;
-          if (isNodeFailure && !outcome.wasConnectionStale) this.#selector.markFailed(endpoint);
+          if (isNodeFailure && !outcome.wasConnectionStale) this.#selector.markFailed(endpoint, error.reason);
           failures.addOrThrow(outcome);
           if (error.reason === "OVERLOADED" && !this.#retryBudget.trySpend(request.path)) {
             throw failures.mostInformative();
@@ -100,7 +105,7 @@ export class Transport {
 
   close(): void {
     this.#isClosed = true;
-    for (const endpoint of this.#selector.endpoints) endpoint.close();
+    this.#selector.close();
   }
 
   #attempt(request: Request, causalToken: string | undefined, silenceMs: number, remainingMs: number): Attempt {

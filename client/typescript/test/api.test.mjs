@@ -152,6 +152,7 @@ test("invalid usage is rejected before anything is sent", async (t) => {
     { timeoutMs: 0 },
     { timeout: 5 },
     { proxy: "socks5://a:1" },
+    { routing: "off" },
   ]) {
     assert.throws(() => connect(urls.eu, options), sojourn.UsageError);
   }

@@ -24,7 +24,7 @@ export class Pool {
     readonly destination: Destination,
     readonly connectionsMax: number,
   ) {
-    this.addresses = new Addresses(destination.proxy ?? destination.url);
+    this.addresses = new Addresses(destination.url);
   }
 
   get isBusy(): boolean {
