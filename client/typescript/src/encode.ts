@@ -80,13 +80,14 @@ export function changes<Given extends options.Changes>(
   const addCounters = mapValues(increment, (amount) =>
     checkInteger("an increment", amount, Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER),
   );
-  const isIdempotent = Object.keys(addCounters).length === 0 && changeSets.length === 0 && !login;
+  const hasCounters = Object.keys(addCounters).length > 0;
+  const isIdempotent = !hasCounters && changeSets.length === 0 && !login;
   return {
     changes: {
       setAttributes: mapValues(set, value),
-      removeAttributes: remove,
-      addCounters,
-      changeSets,
+      removeAttributes: unlessEmpty(remove),
+      addCounters: hasCounters ? addCounters : undefined,
+      changeSets: unlessEmpty(changeSets),
       ...(login && auth(login)),
     },
     effect: isIdempotent ? "idempotent" : "non-idempotent",
@@ -104,8 +105,14 @@ function auth(login: options.Login): object {
   };
 }
 
-export function expectations(expected: options.Attributes): object[] {
-  return Object.entries(expected).map(([name, it]) => ({ name, value: it === undefined ? undefined : value(it) }));
+export function expectations(expected: options.Attributes): object[] | undefined {
+  const entries = unlessEmpty(Object.entries(expected));
+  return entries?.map(([name, it]) => ({ name, value: it === undefined ? undefined : value(it) }));
+}
+
+/** An empty list means the same as an absent one, but the node would have to parse it. */
+function unlessEmpty<Item>(list: readonly Item[] | undefined): readonly Item[] | undefined {
+  return Array.isArray(list) && list.length === 0 ? undefined : list;
 }
 
 function value(attribute: unknown): wire.Value {

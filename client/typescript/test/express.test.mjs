@@ -154,6 +154,18 @@ test("a request that changes nothing needs one read, and none without a cookie",
   ]);
 });
 
+test("a request that changes a field needs one read, and one write of only that field", async (t) => {
+  const proxy = await startProxy(t, urls.eu);
+  const url = await startApp(t, sojournSession({ client: connect(proxy.url), secret: SECRET }));
+  const browser = await browserWith(url, { user: uniqueName(), views: 0 });
+  await browser.write(url, { views: 1 });
+  assert.deepEqual(
+    proxy.requests.map(({ method }) => method),
+    ["Create", "Get", "Update"],
+  );
+  assert.deepEqual(proxy.requests[2].message.changes, { setAttributes: { views: { json: "1" } } });
+});
+
 test("reload, saveUninitialized and unset work as in express-session", async (t) => {
   const site = await startSite(t, { saveUninitialized: true, unset: "destroy" });
   const browser = new Browser();
