@@ -4,12 +4,14 @@ import { readFileSync } from "node:fs";
 import { SessionEndedError, Sojourn } from "sojourn-client";
 import { apiKey, data, urls } from "./cluster.mjs";
 
-const client = new Sojourn({
-  urls: [process.env.CLOSED_URL, urls.eu.replace("127.0.0.1", "localhost")],
-  apiKey,
-  ca: readFileSync(`${data}/tls/ca.pem`),
-  timeoutMs: 20_000,
-});
+const options = { apiKey, ca: readFileSync(`${data}/tls/ca.pem`), timeoutMs: 20_000 };
+if (urls.eu.startsWith("https:")) {
+  await new Sojourn({ url: urls.eu, ...options }).getKeys();
+  // The certificate names localhost and 127.0.0.1, but not this spelling of it.
+  const url = urls.eu.replace("127.0.0.1", "[::ffff:127.0.0.1]");
+  await assert.rejects(new Sojourn({ url, attemptsPerNodeMax: 1, ...options }).getKeys(), /ALTNAME_INVALID/);
+}
+const client = new Sojourn({ urls: [process.env.CLOSED_URL, urls.eu.replace("127.0.0.1", "localhost")], ...options });
 const users = Array.from({ length: 50 }, (_, index) => `user${index}`);
 await Promise.all(
   users.map(async (user) => {

@@ -50,7 +50,13 @@ export class Link {
     if (url.protocol === "http:") return socket;
 
     const host = bare(certificateHost);
-    this.#socket = tls.connect({ socket, host, ca, servername: net.isIP(host) ? undefined : host });
+    this.#socket = tls.connect({
+      socket,
+      ca,
+      servername: net.isIP(host) ? undefined : host,
+      // On an existing socket, Bun ignores the `host` option, and would check an IP address as `localhost`.
+      checkServerIdentity: (_, certificate) => tls.checkServerIdentity(host, certificate),
+    });
     await once(this.#socket.on("error", ignore), "secureConnect");
     return this.#socket;
   }
