@@ -25,7 +25,9 @@ export function createCall(given: options.CreateOptions): Call {
     loginProof,
     changes,
   };
-  return { ...sessionWrite("Create", effect, fields, write), sessionId: id };
+  const call = sessionWrite("Create", effect, fields, write);
+  // Another node would learn of a login only later, so its session list and the user's limit could miss it.
+  return { ...call, sessionId: id, isPinned: call.isPinned || Boolean(given.login) };
 }
 
 export function sessionWrite(

@@ -15,7 +15,7 @@ let unusedRandom = Buffer.alloc(0);
 
 /** The settings of a request that are not part of its message. */
 export interface Delivery extends Pick<Request, "waitsForReplicas">, options.RequestOptions {
-  /** Whether the idempotency key protects only retries at the same node, so that routing must not choose another. */
+  /** Whether the request must not be routed, as with an idempotency key that protects only retries at the same node. */
   isPinned?: boolean;
 }
 

@@ -24,7 +24,7 @@ async function forwardedSoFar() {
 async function forwardedShare(client) {
   const before = await forwardedSoFar();
   for (let index = 0; index < SESSION_COUNT; index += 1) {
-    const { id } = await client.login(uniqueName(), index % 2 ? { id: uniqueName() } : {});
+    const { id } = await client.create(index % 2 ? { id: uniqueName() } : {});
     await client.update(id, { set: { a: 1 } });
     const rotated = await client.rotate(id);
     await client.get(rotated.id, { touch: true });
@@ -79,6 +79,16 @@ test("nothing is forwarded with routing, and much without", async (t) => {
   assert.ok(share > 0.1);
 });
 
+test("a new login is listed immediately", async () => {
+  const client = connect(urls.eu);
+  await becomesRouted(client);
+  for (let index = 0; index < SESSION_COUNT; index += 1) {
+    const user = uniqueName();
+    await client.login(user);
+    assert.equal((await client.listSessions(user)).length, 1);
+  }
+});
+
 test("behind one URL, requests do not wait for nodes that are unreachable", async (t) => {
   const silent = net.createServer((socket) => socket.resume().unref());
   await once(silent.listen(0, "127.0.0.1"), "listening");
@@ -129,9 +139,14 @@ test("a frozen node applies no write twice", async (t) => {
   await becomesRouted(client);
 });
 
-test("the routes follow a drain", async () => {
+test("the routes follow a drain and its undoing", async () => {
   const client = connect(urls.eu);
   await becomesRouted(client);
-  assert.equal(await underLoad(client, () => cli("node", "drain", "eu-5")), 0);
+  const unknown = await underLoad(client, async () => {
+    await cli("node", "drain", "eu-5", "--yes");
+    await becomesRouted(client);
+    await cli("node", "drain", "eu-5", "--undo", "--yes");
+  });
+  assert.equal(unknown, 0);
   await becomesRouted(client);
 });

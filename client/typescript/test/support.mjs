@@ -18,7 +18,7 @@ export function connect(url, options = {}) {
 }
 
 export const eu = connect(urls.eu);
-export const us = connect(urls.us);
+export const us = urls.us && connect(urls.us);
 
 /** Asserts the class and reason of a failure, and returns the error. */
 export async function fails(request, errorClass, reason) {
