@@ -9,7 +9,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.python.package import PACKAGE, REQUIREMENTS
+from tests.python.package import PACKAGE, PREVIOUS_REQUIREMENTS, REQUIREMENTS
 from tests.support import tools
 from tests.support.cluster import Cluster
 from tests.support.processes import exchange_line, running
@@ -19,7 +19,8 @@ TURNS = 9
 
 
 def main(binaries: Path, source: Path = PACKAGE / "src") -> None:
-    command = [tools.venv(*REQUIREMENTS, "redis==8.2.1"), Path(__file__).with_name("django_cost_site.py")]
+    python = tools.venv(*REQUIREMENTS, *PREVIOUS_REQUIREMENTS, "redis==8.2.1")
+    command = [python, Path(__file__).with_name("django_cost_site.py")]
     with tempfile.TemporaryDirectory() as directory, Cluster(binaries, Path(directory), eu=1) as cluster:
         cluster.start()
         redis = cluster.enter_context(running_redis())

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.python.package import PACKAGE, REQUIREMENTS, environment, run_package_tests
+from tests.python.package import PACKAGE, PREVIOUS_REQUIREMENTS, REQUIREMENTS, environment, run_package_tests
 from tests.support import ROOT, pages, tools
 from tests.support.cluster import Cluster
 from tests.support.databases import running_postgres
@@ -24,10 +24,11 @@ def release(request):
 
 
 @pytest.fixture(scope="module")
-def previous_package(release, directory):
+def previous_package(python, release, directory):
     """The variables that describe an earlier release of the package to its upgrade tests."""
     if not run("git", "rev-parse", "--quiet", "--verify", release, cwd=ROOT, status=None):
         pytest.skip(f"this clone lacks commit {release}")
+    tools.pip(python, "install", "--no-compile", *PREVIOUS_REQUIREMENTS)
     archive = directory / f"{release}.zip"
     run("git", "archive", "--output", archive, f"{release}:client/python/src", cwd=ROOT)
     return {"PREVIOUS_PACKAGE": archive, "PREVIOUS_KEY_LENGTH": KEY_LENGTHS[release]}

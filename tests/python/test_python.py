@@ -5,13 +5,24 @@ from pathlib import Path
 
 import pytest
 
-from tests.python.package import DJANGO, PACKAGE, build_python, environment, run_package_tests
+from tests.python.package import DJANGO, PACKAGE, REQUIREMENTS, build_python, environment, run_package_tests
 from tests.support import tools
 from tests.support.cluster import Cluster
 from tests.support.processes import run
 
 # These need a separate cluster or environment, or are too slow for the gate.
-SEPARATE = ("test_tls.py", "test_django_upgrade.py", "test_django_switch_logouts.py", "test_django_races.py")
+SEPARATE = (
+    "test_tls.py",
+    "test_tracing.py",
+    "test_django_upgrade.py",
+    "test_django_switch_logouts.py",
+    "test_django_races.py",
+)
+OPENTELEMETRY = (
+    "opentelemetry-instrumentation-aiohttp-client==0.66b2",
+    "opentelemetry-instrumentation-urllib3==0.66b2",
+    "opentelemetry-sdk==1.45.2",
+)
 TESTS = sorted(file.name for file in PACKAGE.glob("tests/test_*.py") if file.name not in SEPARATE)
 
 
@@ -28,6 +39,11 @@ def test_lint_mypy():
 def test_tls(python, binaries, tmp_path):
     with Cluster(binaries, tmp_path, eu=1, us=1) as cluster:
         run_package_tests(python, cluster.up(config="[http]\ntls = true\n"), "test_tls.py", tmp_path)
+
+
+def test_tracing(cluster, tmp_path):
+    python = tools.venv(*REQUIREMENTS, *OPENTELEMETRY)
+    run_package_tests(python, cluster, "test_tracing.py", tmp_path, PYTHONPATH=PACKAGE / "src")
 
 
 def test_djangos_session_tests(python, cluster, tmp_path):

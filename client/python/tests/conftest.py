@@ -5,6 +5,7 @@ import pytest
 from browsing import Browser, running_sites
 from faulty_proxy import FaultyProxy
 from support import EU, PATIENT, US
+from tunnel import Tunnel
 
 import sojourn
 
@@ -60,6 +61,13 @@ def proxy():
     proxy = FaultyProxy(EU)
     yield proxy
     proxy.stop()
+
+
+@pytest.fixture
+def tunnel():
+    tunnel = Tunnel()
+    yield tunnel
+    tunnel.stop()
 
 
 @pytest.fixture(scope="module")

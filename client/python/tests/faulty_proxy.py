@@ -3,7 +3,7 @@
 import http.client
 import json
 import threading
-from contextlib import closing
+from contextlib import closing, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import NamedTuple
 from urllib.parse import urlsplit
@@ -23,7 +23,8 @@ class FaultyProxy(ThreadingHTTPServer):
 
     The faults are "drop" (close the connection), "hang", "truncate" (close it within the body), "chunk" (use chunked
     encoding), "swap" (exchange the response with another request's), "strip" (omit the request ID, as older nodes
-    do), and a response as a pair of status and body. `before` runs ahead of each request, with its method.
+    do), "trickle" (never finish the headers), "redirect", and a response as a pair of status and body. `before` runs
+    ahead of each request, with its method.
     """
 
     def __init__(self, node_url):
@@ -59,20 +60,30 @@ class Handler(BaseHTTPRequestHandler):
         proxy.requests.append(Request(self.path.split("/")[-1], self.headers, json.loads(body), self.client_address[1]))
         proxy.before(self.path.split("/")[-1])
         fault = proxy.faults.pop(0) if proxy.faults else None
-        response = (*fault, None) if isinstance(fault, tuple) else self.forward(body)
+        response = (*fault, {}) if isinstance(fault, tuple) else self.forward(body)
         if fault == "swap":
             proxy.swapped.append(response)
             proxy.swap.wait()
             (response,) = (other for other in proxy.swapped if other is not response)
-        status, content, request_id = response
+        status, content, headers = response
         if fault == "hang":
             proxy.stopped.wait()
         if fault in ("drop", "hang"):
             self.close_connection = True
             return
-        self.send_response(status)
-        if request_id and fault != "strip":
-            self.send_header("Sojourn-Request-Id", request_id)
+        self.send_response(307 if fault == "redirect" else status)
+        if fault == "redirect":
+            self.send_header("Location", proxy.url + self.path)
+        if fault == "trickle":
+            self.flush_headers()
+            with suppress(OSError):
+                while not proxy.stopped.wait(POLL_S):
+                    self.wfile.write(b"a")
+            self.close_connection = True
+            return
+        for name in ("Sojourn-Request-Id", "Sojourn-Routes"):
+            if name in headers and fault != "strip":
+                self.send_header(name, headers[name])
         if fault == "chunk":
             self.send_header("Transfer-Encoding", "chunked")
             content = b"".join(b"%x\r\n%b\r\n" % (len(part), part) for part in (content[:9], content[9:], b""))
@@ -86,9 +97,9 @@ class Handler(BaseHTTPRequestHandler):
 
     def forward(self, body):
         with closing(http.client.HTTPConnection(self.server.node, timeout=DEADLINE_S)) as node:
-            node.request("POST", self.path, body, dict(self.headers))
+            node.request(self.command, self.path, body, dict(self.headers))
             response = node.getresponse()
-            return response.status, response.read(), response.getheader("Sojourn-Request-Id")
+            return response.status, response.read(), response.headers
 
     def log_message(self, *_):
         pass

@@ -21,6 +21,7 @@ import sojourn
         {"ca_file": os.devnull},
         {"timeout": 0},
         {"retries": -1},
+        {"proxy": "socks5://user:secret@proxy.example"},
     ],
 )
 def test_invalid_settings(settings):

@@ -1,8 +1,10 @@
 """No request gets another request's response, whatever a fork or a proxy does."""
 
+import asyncio
 import ctypes
 import os
 import signal
+import subprocess
 import sys
 import traceback
 from concurrent.futures import ThreadPoolExecutor
@@ -149,3 +151,23 @@ def test_older_and_newer_nodes_can_share_a_connection(connect, proxy):
     for _ in range(3):
         client.create()
     assert len(set(local_ports(proxy))) == 1
+
+
+def test_a_plaintext_request_never_goes_through_a_forward_proxy(connect, proxy):
+    connect(EU, proxy=proxy.url).create()
+    assert not proxy.requests
+
+
+def test_an_async_client_that_is_never_closed_logs_nothing():
+    script = "import asyncio, sojourn; client = sojourn.AsyncClient(); [asyncio.run(client.create()) for _ in 'abc']"
+    assert subprocess.run([sys.executable, "-c", script], capture_output=True, check=True).stderr == b""
+
+
+def test_closing_an_async_client_spares_the_requests_in_flight(proxy):
+    async def close_during_a_login():
+        client = sojourn.AsyncClient(proxy.url, **PATIENT)
+        loop = asyncio.get_running_loop()
+        proxy.before = lambda _method: asyncio.run_coroutine_threadsafe(client.aclose(), loop).result()
+        await client.create(login="ada")
+
+    asyncio.run(close_during_a_login())

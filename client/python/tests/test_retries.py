@@ -119,8 +119,16 @@ def test_all_attempts_share_one_deadline(connect, eu, proxy):
     assert 30_000 > first > second > third
 
 
-def test_the_deadline_ends_a_request_that_hangs(connect, eu, proxy):
-    proxy.faults = ["hang"]
+def test_a_redirect_is_not_followed(connect, proxy):
+    proxy.faults = ["redirect"]
+    with pytest.raises(sojourn.InvalidResponseError):
+        connect(proxy.url).create()
+    assert len(proxy.requests) == 1
+
+
+@pytest.mark.parametrize("fault", ["hang", "trickle"])
+def test_the_deadline_ends_a_request_that_hangs(connect, eu, proxy, fault):
+    proxy.faults = [fault]
     with pytest.raises(sojourn.DeadlineExceededError):
         connect(proxy.url).get(eu.create().id, timeout=0.2)
 

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import math
 import time
-from collections.abc import Iterable, Iterator
-from dataclasses import replace
+from collections.abc import Iterable
 
 from ._config import Endpoint
 from ._resolver import is_address
 from ._steps import Attempt
+
+_NEVER = -math.inf
 
 
 class Addresses:
@@ -17,23 +19,18 @@ class Addresses:
     def __init__(self) -> None:
         self._failed_at: dict[Endpoint, dict[str, float]] = {}
 
-    def in_order(self, attempt: Attempt, resolved: Iterable[str]) -> Iterator[tuple[str, Attempt]]:
-        """Yields each address with its share of the time to connect. Asking for the next one records a failure."""
-        known = self._failed_at.get(attempt.node, {})
-        failed_at = {address: known.get(address, 0) for address in resolved}
-        required = attempt.required_address
-        ordered = [required] if required else sorted(failed_at, key=failed_at.__getitem__)
+    def in_order(self, attempt: Attempt, resolved: Iterable[str]) -> list[str]:
+        failed_at = {address: self.failed_at(attempt.node, address) for address in resolved}
         self._failed_at[attempt.node] = failed_at
-        for address in ordered:
-            deadline = attempt.connect_deadline
-            if address != ordered[-1]:
-                deadline = (time.monotonic() + deadline) / 2
-            yield address, replace(attempt, connect_deadline=deadline)
-            self.record_failure(attempt.node, address)
+        required = attempt.required_address
+        return [required] if required else sorted(failed_at.copy(), key=failed_at.__getitem__)
 
     def may_have_several(self, node: Endpoint) -> bool:
         known = self._failed_at.get(node)
         return len(known) > 1 if known else not is_address(node.host)
 
+    def failed_at(self, node: Endpoint, address: str) -> float:
+        return self._failed_at.get(node, {}).get(address, _NEVER)
+
     def record_failure(self, node: Endpoint, address: str) -> None:
-        self._failed_at[node][address] = time.monotonic()
+        self._failed_at.setdefault(node, {})[address] = time.monotonic()

@@ -7,19 +7,21 @@ import functools
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
 
-from . import _directory, _http, _sessions, _tokens
+from . import _directory, _sessions, _tokens
 from ._call import Call, Scope
 from ._core import ClientCore
-from ._httpcore import AsyncConnection
-from ._steps import Attempt, FailureKind, Outcome, Pause, Reply
+from ._fork import ProcessLocal
+from ._steps import Outcome, Pause
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
+    from ._aiohttp import AsyncTransport
+
 P = ParamSpec("P")
 T = TypeVar("T")
 # A connection works only in the event loop that opened it.
-_PoolByLoop = dict[asyncio.AbstractEventLoop, _http.IdleConnections[AsyncConnection]]
+_TransportByLoop = dict[asyncio.AbstractEventLoop, "AsyncTransport"]
 
 
 def _awaitable(
@@ -32,7 +34,7 @@ def _awaitable(
     return method
 
 
-class AsyncClient(ClientCore[_PoolByLoop]):
+class AsyncClient(ClientCore[_TransportByLoop]):
     """An asyncio client with the methods of `Client`. Tasks and event loops can share one instance."""
 
     create = _awaitable(_sessions.create)
@@ -60,8 +62,8 @@ class AsyncClient(ClientCore[_PoolByLoop]):
 
     async def aclose(self) -> None:
         """Closes the running event loop's idle connections. A later request opens a new one."""
-        for connection in self._idle_connections().drain():
-            await connection.aclose()
+        if transport := self._connections.get().pop(asyncio.get_running_loop(), None):
+            await transport.aclose()
 
     async def __aenter__(self) -> Self:
         return self
@@ -69,18 +71,21 @@ class AsyncClient(ClientCore[_PoolByLoop]):
     async def __aexit__(self, *_exception: object) -> None:
         await self.aclose()
 
-    @staticmethod
-    def _create_pool() -> _PoolByLoop:
-        return {}
+    def _create_connections(self) -> ProcessLocal[_TransportByLoop]:
+        # Importing aiohttp takes tenths of a second, which users of the blocking client should not pay.
+        from ._aiohttp import AsyncTransport
 
-    def _idle_connections(self) -> _http.IdleConnections[AsyncConnection]:
-        by_loop = self._pool.get()
+        self._create_transport = AsyncTransport
+        return ProcessLocal(dict)
+
+    def _transport(self) -> AsyncTransport:
+        by_loop = self._connections.get()
         running = asyncio.get_running_loop()
         if running not in by_loop:
             for loop in by_loop.copy():
                 if loop.is_closed():
                     by_loop.pop(loop, None)
-            by_loop[running] = _http.IdleConnections()
+            by_loop[running] = self._create_transport(self._network)
         return by_loop[running]
 
     async def _run(self, call: Call[T]) -> T:
@@ -91,34 +96,4 @@ class AsyncClient(ClientCore[_PoolByLoop]):
                 step = steps.send(outcome)
             except StopIteration as finished:
                 return cast(T, finished.value)
-            outcome = await (asyncio.sleep(step.seconds) if isinstance(step, Pause) else self._send(step))
-
-    async def _send(self, attempt: Attempt) -> Outcome:
-        connection, expired = self._idle_connections().take(attempt)
-        for stale in expired:
-            await stale.aclose()
-        if connection is not None:
-            return await self._exchange(connection, attempt)
-        try:
-            resolved = await self._resolver.get().resolve_async(attempt)
-        except OSError as error:
-            return _http.not_sent(error)
-        outcome: Outcome = _http.NO_ADDRESS
-        for address, share in self._addresses.in_order(attempt, resolved):
-            outcome = await self._exchange(AsyncConnection(address, share, self._tls), share)
-            if isinstance(outcome, Reply) or outcome.kind is not FailureKind.NOT_SENT:
-                break
-        return outcome
-
-    async def _exchange(self, connection: AsyncConnection, attempt: Attempt) -> Outcome:
-        idle = self._idle_connections()
-        try:
-            outcome = await connection.exchange(attempt)
-        finally:
-            if not idle.offer(attempt.node, connection):
-                await connection.aclose()
-        if _http.discredits_address(outcome):
-            self._addresses.record_failure(attempt.node, connection.address)
-            for suspect in idle.drain(attempt.node):
-                await suspect.aclose()
-        return outcome
+            outcome = await (asyncio.sleep(step.seconds) if isinstance(step, Pause) else self._transport().send(step))

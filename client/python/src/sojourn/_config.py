@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import base64
 import ipaddress
 import os
 import re
 import ssl
 from collections.abc import Sequence
+from dataclasses import dataclass, field
 from typing import NamedTuple
-from urllib.parse import urlsplit
+from urllib.parse import unquote_to_bytes, urlsplit
 
 from .errors import ConfigurationError
 
@@ -23,8 +25,18 @@ class Endpoint(NamedTuple):
     port: int
 
     @property
+    def url(self) -> str:
+        return f"{self.scheme}://{self.authority}"
+
+    @property
     def authority(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+@dataclass(frozen=True)
+class Proxy:
+    endpoint: Endpoint
+    headers: dict[str, str] = field(repr=False)
 
 
 def endpoints(urls: str | Sequence[str] | None) -> list[Endpoint]:
@@ -32,13 +44,13 @@ def endpoints(urls: str | Sequence[str] | None) -> list[Endpoint]:
         urls = os.environ.get("SOJOURN_URL", "")
     if isinstance(urls, str):
         urls = urls.split(",")
-    result = list(dict.fromkeys(_endpoint(url.strip()) for url in urls if url.strip()))
+    result = list(dict.fromkeys(endpoint(url.strip()) for url in urls if url.strip()))
     if not result:
         raise ConfigurationError("no URL: pass `url` or set SOJOURN_URL")
     return result
 
 
-def _endpoint(url: str) -> Endpoint:
+def endpoint(url: str) -> Endpoint:
     # The message omits the URL, which may contain a password.
     invalid = ConfigurationError("a URL must have the form https://HOST:PORT, without credentials, path or query")
     try:
@@ -47,26 +59,49 @@ def _endpoint(url: str) -> Endpoint:
     except ValueError:
         raise invalid from None
     has_extras = "@" in parts.netloc or parts.path not in ("", "/") or parts.query or parts.fragment
-    if parts.scheme not in ("http", "https") or not parts.hostname or has_extras or not _VISIBLE_ASCII.fullmatch(url):
+    if parts.scheme not in ("http", "https") or not parts.hostname or has_extras or not is_header_value(url):
         raise invalid
-    if parts.scheme == "http" and not _is_loopback(parts.hostname):
+    if parts.scheme == "http" and not is_loopback(parts.hostname):
         raise ConfigurationError("http:// would expose the API key, so it is allowed only for loopback: use https://")
     default_port = 443 if parts.scheme == "https" else 80
     return Endpoint(parts.scheme, parts.hostname, default_port if port is None else port)
 
 
-def _is_loopback(host: str) -> bool:
+def is_loopback(host: str) -> bool:
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
         return host == "localhost"
 
 
+def is_header_value(text: str) -> bool:
+    return bool(_VISIBLE_ASCII.fullmatch(text))
+
+
+def proxy(url: str | None) -> Proxy | None:
+    """HTTPS_PROXY does not apply: it usually leads to the internet, and not to the cluster."""
+    if not (url := os.environ.get("SOJOURN_PROXY", "") if url is None else url):
+        return None
+    invalid = ConfigurationError("the proxy must have the form http://[USER:PASSWORD@]HOST:PORT")
+    try:
+        parts = urlsplit(url)
+        port = parts.port or 80
+    except ValueError:
+        raise invalid from None
+    if parts.scheme != "http" or not parts.hostname or parts.path not in ("", "/") or not is_header_value(url):
+        raise invalid
+    headers = {}
+    if parts.username is not None:
+        credentials = unquote_to_bytes(f"{parts.username}:{parts.password or ''}")
+        headers["Proxy-Authorization"] = f"Basic {base64.b64encode(credentials).decode()}"
+    return Proxy(Endpoint("http", parts.hostname, port), headers)
+
+
 def api_key(key: str | None) -> str:
     key = (os.environ.get("SOJOURN_API_KEY", "") if key is None else key).strip()
     if not key:
         raise ConfigurationError("no API key: pass `api_key` or set SOJOURN_API_KEY")
-    if not _VISIBLE_ASCII.fullmatch(key):
+    if not is_header_value(key):
         raise ConfigurationError("the API key contains spaces, control characters or non-ASCII characters")
     return key
 

@@ -10,25 +10,24 @@ from typing import Generic, TypeVar
 from . import _config as config
 from . import _decode as decode
 from . import _encode as encode
-from ._addresses import Addresses
 from ._call import Call, Effect, Scope
 from ._causal import CausalTokens
 from ._encode import Message
+from ._exchange import Network
 from ._fork import ProcessLocal
 from ._nodes import Nodes
-from ._resolver import Resolver
 from ._retry import RetryingRequest, RetrySettings
 from ._steps import Steps
 from .errors import ConfigurationError, ConsistencyNotReachedError, InvalidResponseError
 from .models import Duration
 
 T = TypeVar("T")
-Pool = TypeVar("Pool")
+Connections = TypeVar("Connections")
 
 _RETRIES_MAX = 100
 
 
-class ClientCore(ABC, Generic[Pool]):
+class ClientCore(ABC, Generic[Connections]):
     def __init__(
         self,
         url: str | Sequence[str] | None = None,
@@ -40,6 +39,7 @@ class ClientCore(ABC, Generic[Pool]):
         attempt_timeout: Duration = 1.0,
         retries: int = 3,
         load_balanced: bool = False,
+        proxy: str | None = None,
     ) -> None:
         """Validates the settings. The client connects at its first request.
 
@@ -52,24 +52,24 @@ class ClientCore(ABC, Generic[Pool]):
             attempt_timeout: How long to wait for a node before failing over. It doubles with each retry.
             retries: How often to try the list of nodes again.
             load_balanced: Whether an address leads to several nodes. A non-idempotent write is then never resent.
+            proxy: The URL of an HTTP proxy for https:// URLs. Defaults to SOJOURN_PROXY.
         """
         endpoints = config.endpoints(url)
+        self._network = Network(config.tls_context(ca_file, endpoints), config.proxy(proxy))
+        # A proxy may connect to any of a name's addresses.
+        load_balanced = load_balanced or any(map(self._network.proxy_for, endpoints))
         self._settings = RetrySettings(
             config.api_key(api_key), encode.seconds(timeout), encode.seconds(attempt_timeout), retries, load_balanced
         )
         if not (self._settings.timeout and self._settings.attempt_timeout and 0 <= retries <= _RETRIES_MAX):
             raise ConfigurationError(f"timeouts must be positive, and `retries` between 0 and {_RETRIES_MAX}")
         self._scope = Scope(config.namespace(namespace), CausalTokens())
-        self._tls = config.tls_context(ca_file, endpoints)
         self._nodes = Nodes(endpoints)
-        self._resolver = ProcessLocal(Resolver)
-        self._addresses = Addresses()
-        self._pool = ProcessLocal(self._create_pool)
+        self._connections = self._create_connections()
 
-    @staticmethod
     @abstractmethod
-    def _create_pool() -> Pool:
-        """Creates the container for one process's idle connections."""
+    def _create_connections(self) -> ProcessLocal[Connections]:
+        """Creates the container for each process's connections."""
 
     @property
     def namespace(self) -> str:
@@ -78,7 +78,7 @@ class ClientCore(ABC, Generic[Pool]):
 
     def _steps(self, call: Call[T]) -> Steps[T]:
         try:
-            body = yield from RetryingRequest(call, self._nodes, self._addresses, self._settings).run()
+            body = yield from RetryingRequest(call, self._nodes, self._network.addresses, self._settings).run()
         except ConsistencyNotReachedError as error:
             self._remember(call, error.session_id, error.causal_token)
             raise

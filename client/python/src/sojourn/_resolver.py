@@ -14,9 +14,8 @@ import time
 from concurrent.futures import Future
 from typing import Any
 
-from . import _http
 from ._config import Endpoint
-from ._steps import Attempt
+from ._steps import Attempt, time_left
 
 # After so long, a lookup is assumed to be stuck even if the resolver has recovered.
 _SHARING_SECONDS_MAX = 30.0
@@ -42,7 +41,7 @@ class _Lookup:
 
     def timeout(self, attempt: Attempt) -> float:
         """Leaves time to connect to the last addresses, if there are any."""
-        return _http.time_left(attempt.connect_deadline) / (2 if self.addresses else 1)
+        return time_left(attempt.connect_deadline) / (2 if self.addresses else 1)
 
     def result(self) -> list[str]:
         if addresses := self.addresses:
@@ -52,7 +51,7 @@ class _Lookup:
     def _run(self, node: Endpoint) -> None:
         try:
             results = socket.getaddrinfo(node.host, node.port, type=socket.SOCK_STREAM)
-            self.addresses = [_format(*result[4]) for result in results]
+            self.addresses = [format_address(*result[4]) for result in results]
         except (OSError, UnicodeError) as error:
             self._error = str(error)
             # Only an unavailable resolver leaves the last addresses in use. A removed name does not.
@@ -105,6 +104,6 @@ def is_address(host: str) -> bool:
     return True
 
 
-def _format(host: Any, _port: Any, _flow: int = 0, scope: int = 0) -> str:
+def format_address(host: Any, _port: Any, _flow: int = 0, scope: int = 0) -> str:
     """A link-local IPv6 address needs its scope."""
     return f"{host}%{scope}" if scope else str(host)

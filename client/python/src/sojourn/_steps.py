@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import time
 from collections.abc import Generator
 from dataclasses import dataclass, field
 from typing import TypeAlias, TypeVar
@@ -54,6 +55,11 @@ class Failure:
     detail: str
     # The IP address that may have received the request.
     address: str | None = None
+
+
+def time_left(deadline: float) -> float:
+    # A timeout of 0 would put a socket in non-blocking mode, and turn aiohttp's timeout off.
+    return max(deadline - time.monotonic(), 0.001)
 
 
 Outcome: TypeAlias = Reply | Failure

@@ -7,11 +7,12 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar, cast
 
-from . import _directory, _http, _sessions, _tokens
+from . import _directory, _sessions, _tokens
 from ._call import Call, Scope
-from ._connection import BlockingConnection
 from ._core import ClientCore
-from ._steps import Attempt, Failure, Outcome, Pause
+from ._fork import ProcessLocal
+from ._steps import Outcome, Pause
+from ._urllib3 import BlockingTransport
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -28,7 +29,7 @@ def _blocking(build: Callable[Concatenate[Scope, P], Call[T]]) -> Callable[Conca
     return method
 
 
-class Client(ClientCore[_http.IdleConnections[BlockingConnection]]):
+class Client(ClientCore[BlockingTransport]):
     """A blocking client. Share one instance between all threads. It remains usable after a fork."""
 
     create = _blocking(_sessions.create)
@@ -56,8 +57,7 @@ class Client(ClientCore[_http.IdleConnections[BlockingConnection]]):
 
     def close(self) -> None:
         """Closes the idle connections. A later request opens a new one."""
-        for connection in self._pool.get().drain():
-            connection.close()
+        self._connections.get().close()
 
     def __enter__(self) -> Self:
         return self
@@ -65,9 +65,8 @@ class Client(ClientCore[_http.IdleConnections[BlockingConnection]]):
     def __exit__(self, *_exception: object) -> None:
         self.close()
 
-    @staticmethod
-    def _create_pool() -> _http.IdleConnections[BlockingConnection]:
-        return _http.IdleConnections()
+    def _create_connections(self) -> ProcessLocal[BlockingTransport]:
+        return ProcessLocal(functools.partial(BlockingTransport, self._network))
 
     def _run(self, call: Call[T]) -> T:
         steps = self._steps(call)
@@ -81,36 +80,4 @@ class Client(ClientCore[_http.IdleConnections[BlockingConnection]]):
                 time.sleep(step.seconds)
                 outcome = None
             else:
-                outcome = self._send(step)
-
-    def _send(self, attempt: Attempt) -> Outcome:
-        idle = self._pool.get()
-        reused, expired = idle.take(attempt)
-        for stale in expired:
-            stale.close()
-        connection = reused or self._connect(attempt)
-        if isinstance(connection, Failure):
-            return connection
-        try:
-            outcome = connection.exchange(attempt)
-        finally:
-            if not idle.offer(attempt.node, connection):
-                connection.close()
-        if _http.discredits_address(outcome):
-            self._addresses.record_failure(attempt.node, connection.address)
-            for suspect in idle.drain(attempt.node):
-                suspect.close()
-        return outcome
-
-    def _connect(self, attempt: Attempt) -> BlockingConnection | Failure:
-        try:
-            resolved = self._resolver.get().resolve(attempt)
-        except OSError as error:
-            return _http.not_sent(error)
-        failure = _http.NO_ADDRESS
-        for address, share in self._addresses.in_order(attempt, resolved):
-            try:
-                return BlockingConnection(address, share, self._tls)
-            except OSError as error:
-                failure = _http.not_sent(error)
-        return failure
+                outcome = self._connections.get().send(step)
