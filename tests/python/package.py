@@ -7,7 +7,7 @@ from tests.support.processes import run
 
 PACKAGE = ROOT / "client/python"
 DJANGO = "Django==5.2.20"
-REQUIREMENTS = (DJANGO, "aiohttp==3.14.5", "pytest==9.2.0", "urllib3==2.8.1")
+REQUIREMENTS = (DJANGO, "aiohttp==3.14.5", "blake3==1.0.11", "pytest==9.2.0", "urllib3==2.8.1")
 # What earlier releases of the package need.
 PREVIOUS_REQUIREMENTS = ("anyio==4.16.0", "httpcore==1.0.9")
 

@@ -7,11 +7,13 @@ import pytest
 
 from tests.python.package import DJANGO, PACKAGE, REQUIREMENTS, build_python, environment, run_package_tests
 from tests.support import tools
+from tests.support.certificates import create_server_certificate
 from tests.support.cluster import Cluster
 from tests.support.processes import run
 
 # These need a separate cluster or environment, or are too slow for the gate.
 SEPARATE = (
+    "test_routing.py",
     "test_tls.py",
     "test_tracing.py",
     "test_django_upgrade.py",
@@ -39,6 +41,21 @@ def test_lint_mypy():
 def test_tls(python, binaries, tmp_path):
     with Cluster(binaries, tmp_path, eu=1, us=1) as cluster:
         run_package_tests(python, cluster.up(config="[http]\ntls = true\n"), "test_tls.py", tmp_path)
+
+
+def test_routing(python, binaries, tmp_path):
+    (tmp_path / "shared").mkdir()
+    shared = create_server_certificate(tmp_path / "shared", "DNS:localhost")
+    config = f'[http]\ncert_file = "{shared.pem_file}"\nkey_file = "{shared.pem_file}"\n'
+    with Cluster(binaries, tmp_path, eu=6) as cluster, Cluster(binaries, tmp_path / "other", eu=4) as other:
+        other.up(config=config)
+        variables = {
+            "OPERATIONS_PORTS": ",".join(str(node.operations_port) for node in cluster.nodes),
+            "SHARED_CERTIFICATE_URL": f"https://localhost:{other.nodes[0].api_port}",
+            "SHARED_CERTIFICATE_CA": shared.ca_file,
+            "SHARED_CERTIFICATE_API_KEY": other.api_key,
+        }
+        run_package_tests(python, cluster.up(), "test_routing.py", tmp_path, **variables)
 
 
 def test_tracing(cluster, tmp_path):

@@ -14,10 +14,10 @@ class ServerCertificate(NamedTuple):
     pem_file: Path
 
 
-def create_server_certificate(directory: Path) -> ServerCertificate:
-    """Creates a CA, and a certificate for 127.0.0.1."""
+def create_server_certificate(directory: Path, name: str = "IP:127.0.0.1") -> ServerCertificate:
+    """Creates a CA, and a certificate for the subject alternative name."""
     run(*NEW_CERTIFICATE, "-subj", f"/CN={directory.name}", "-keyout", "ca.key", "-out", "ca.pem", cwd=directory)
     options = ["-CA", "ca.pem", "-CAkey", "ca.key", "-subj", "/CN=server", "-keyout", "-"]
-    options += ["-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=IP:127.0.0.1"]
+    options += ["-addext", "basicConstraints=CA:FALSE", "-addext", f"subjectAltName={name}"]
     (directory / "server.pem").write_text(run(*NEW_CERTIFICATE, *options, cwd=directory))
     return ServerCertificate(directory / "ca.pem", directory / "server.pem")

@@ -24,7 +24,7 @@ class FaultyProxy(ThreadingHTTPServer):
     The faults are "drop" (close the connection), "hang", "truncate" (close it within the body), "chunk" (use chunked
     encoding), "swap" (exchange the response with another request's), "strip" (omit the request ID, as older nodes
     do), "trickle" (never finish the headers), "redirect", and a response as a pair of status and body. `before` runs
-    ahead of each request, with its method.
+    ahead of each request, with its method. `edit_routes` may change the node's routes in place.
     """
 
     def __init__(self, node_url):
@@ -33,7 +33,9 @@ class FaultyProxy(ThreadingHTTPServer):
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.faults = []
         self.before = lambda _method: None
+        self.edit_routes = lambda _routes: None
         self.requests = []
+        self.gets = []
         self.swapped = []
         self.swap = threading.Barrier(2, timeout=DEADLINE_S)
         self.stopped = threading.Event()
@@ -50,9 +52,16 @@ class Handler(BaseHTTPRequestHandler):
     disable_nagle_algorithm = True
 
     def do_GET(self):
-        self.send_response(200)
-        self.send_header("Content-Length", "0")
+        self.server.gets.append(Request(self.path, self.headers, {}, self.client_address[1]))
+        status, content = self.forward(None)[:2] if self.path.startswith("/routes") else (200, b"")
+        if (self.path, status) == ("/routes", 200):
+            routes = json.loads(content)
+            self.server.edit_routes(routes)
+            content = json.dumps(routes).encode()
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(content)))
         self.end_headers()
+        self.wfile.write(content)
 
     def do_POST(self):
         proxy = self.server

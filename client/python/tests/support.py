@@ -1,4 +1,4 @@
-"""Controls the cluster of eu-1 and us-1 that `tests/python` has started."""
+"""Controls the cluster that `tests/python` has started."""
 
 import json
 import os
@@ -14,7 +14,8 @@ import sojourn
 DEADLINE_S = 60
 POLL_S = 0.02
 EU = os.environ["EU_URL"]
-US = os.environ["US_URL"]
+# The tests of routing have only one region.
+US = os.environ.get("US_URL", EU)
 DATA = os.environ["CLUSTER_DATA"]
 # Generous limits, so that a loaded machine causes no failover that a test did not ask for.
 PATIENT = {"timeout": DEADLINE_S, "attempt_timeout": DEADLINE_S}

@@ -22,6 +22,7 @@ import sojourn
         {"timeout": 0},
         {"retries": -1},
         {"proxy": "socks5://user:secret@proxy.example"},
+        {"routing": "off"},
     ],
 )
 def test_invalid_settings(settings):

@@ -17,7 +17,7 @@ from aiohttp.connector import Connection
 from . import _http
 from ._exchange import CURRENT_EXCHANGE, Exchange, Network
 from ._resolver import format_address
-from ._steps import REQUEST_ID_HEADER, Attempt, Outcome, Reply, time_left
+from ._steps import REQUEST_ID_HEADER, Attempt, Outcome, time_left
 
 # How long a connection attempt runs before the host's next address is tried as well.
 _NEXT_ADDRESS_SECONDS = 0.1
@@ -140,6 +140,7 @@ class AsyncTransport:
                 total=time_left(attempt.deadline), connect=time_left(attempt.connect_deadline), ceil_threshold=math.inf
             ),
             ssl=self._network.tls or True,
+            server_hostname=node.tls_name or None,
             proxy=proxy.endpoint.url if proxy else None,
             proxy_headers=proxy.headers if proxy else None,
         ) as response:
@@ -149,4 +150,4 @@ class AsyncTransport:
             body = bytearray()
             while chunk := await response.content.readany():
                 _http.append_chunk(body, chunk)
-            return Reply(response.status, bytes(body))
+            return _http.reply(response.status, response.headers, body)

@@ -23,6 +23,14 @@ class Endpoint(NamedTuple):
     scheme: str
     host: str
     port: int
+    node_id: str = ""
+    """The node that must respond here. Only the addresses that a cluster has named have one."""
+    tls_name: str = ""
+    """The name that the certificate must have, if that is not `host`."""
+
+    @property
+    def is_learned(self) -> bool:
+        return bool(self.node_id)
 
     @property
     def url(self) -> str:
@@ -95,6 +103,14 @@ def proxy(url: str | None) -> Proxy | None:
         credentials = unquote_to_bytes(f"{parts.username}:{parts.password or ''}")
         headers["Proxy-Authorization"] = f"Basic {base64.b64encode(credentials).decode()}"
     return Proxy(Endpoint("http", parts.hostname, port), headers)
+
+
+def routing(is_on: bool | None) -> bool:
+    if is_on is None:
+        is_on = {"on": True, "off": False}.get(os.environ.get("SOJOURN_ROUTING") or "on")
+    if not isinstance(is_on, bool):
+        raise ConfigurationError("`routing` must be True or False, and SOJOURN_ROUTING `on` or `off`")
+    return is_on
 
 
 def api_key(key: str | None) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
@@ -17,6 +18,7 @@ from ._exchange import Network
 from ._fork import ProcessLocal
 from ._nodes import Nodes
 from ._retry import RetryingRequest, RetrySettings
+from ._router import Router
 from ._steps import Steps
 from .errors import ConfigurationError, ConsistencyNotReachedError, InvalidResponseError
 from .models import Duration
@@ -39,6 +41,7 @@ class ClientCore(ABC, Generic[Connections]):
         attempt_timeout: Duration = 1.0,
         retries: int = 3,
         load_balanced: bool = False,
+        routing: bool | None = None,
         proxy: str | None = None,
     ) -> None:
         """Validates the settings. The client connects at its first request.
@@ -52,6 +55,8 @@ class ClientCore(ABC, Generic[Connections]):
             attempt_timeout: How long to wait for a node before failing over. It doubles with each retry.
             retries: How often to try the list of nodes again.
             load_balanced: Whether an address leads to several nodes. A non-idempotent write is then never resent.
+            routing: Whether requests go directly to a session's replicas, if the cluster has more nodes than replicas
+                and they are reachable. Defaults to SOJOURN_ROUTING ("on" or "off"), or else to true.
             proxy: The URL of an HTTP proxy for https:// URLs. Defaults to SOJOURN_PROXY.
         """
         endpoints = config.endpoints(url)
@@ -64,7 +69,8 @@ class ClientCore(ABC, Generic[Connections]):
         if not (self._settings.timeout and self._settings.attempt_timeout and 0 <= retries <= _RETRIES_MAX):
             raise ConfigurationError(f"timeouts must be positive, and `retries` between 0 and {_RETRIES_MAX}")
         self._scope = Scope(config.namespace(namespace), CausalTokens())
-        self._nodes = Nodes(endpoints)
+        router = ProcessLocal(functools.partial(Router, self._network, endpoints, self._settings.api_key))
+        self._nodes = Nodes(endpoints, router if config.routing(routing) else None)
         self._connections = self._create_connections()
 
     @abstractmethod

@@ -75,7 +75,8 @@ class Exchange:
             kind = FailureKind.TIMED_OUT if is_timeout else FailureKind.CONNECTION_LOST
             return Failure(kind, type(causes[-1]).__name__, self.address)
         detail = "timed out" if is_timeout else str(causes[-1]) or type(causes[-1]).__name__
-        return Failure(FailureKind.NOT_SENT, detail)
+        is_untrusted = isinstance(causes[-1], ssl.SSLCertVerificationError)
+        return Failure(FailureKind.NOT_SENT, detail, is_certificate_rejected=is_untrusted)
 
 
 def _wrapped_error(error: BaseException) -> BaseException | None:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
-from ._steps import Attempt, Failure, FailureKind
+from ._steps import Attempt, Failure, FailureKind, Reply
 from .errors import InvalidResponseError
 
 # Shorter than the 30 seconds after which a node closes an idle connection.
@@ -13,6 +13,8 @@ KEEPALIVE_SECONDS = 20.0
 RESPONSE_BYTES_MAX = 128 * 1024 * 1024
 
 MISDELIVERED = Failure(FailureKind.MISDELIVERED, "check the proxies in front of the node")
+
+_EPOCH_DIGITS_MAX = 20
 
 
 def is_misdelivered(attempt: Attempt, echoed_ids: Iterable[str]) -> bool:
@@ -24,3 +26,8 @@ def append_chunk(body: bytearray, chunk: bytes) -> None:
     body += chunk
     if len(body) > RESPONSE_BYTES_MAX:
         raise InvalidResponseError(f"the response exceeds {RESPONSE_BYTES_MAX} bytes")
+
+
+def reply(status: int, headers: Mapping[str, str], body: bytearray) -> Reply:
+    epoch = headers.get("sojourn-routes", "")
+    return Reply(status, bytes(body), int(epoch) if epoch.isdecimal() and len(epoch) <= _EPOCH_DIGITS_MAX else None)

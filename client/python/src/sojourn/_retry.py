@@ -33,7 +33,7 @@ _RESPONSE_MARGIN_SECONDS = 0.25
 # Well within the two minutes for which a node remembers an idempotency key.
 _RESEND_WINDOW_SECONDS = 10.0
 _OUTCOME_UNKNOWN_REASONS = ("", "TIMED_OUT", "STORE_FAILED")
-_UNHEALTHY_NODE_REASONS = ("", "NOT_READY", "OVERLOADED", "STORE_FAILED", "AUDIT_FAILED")
+_UNHEALTHY_NODE_REASONS = ("", "NOT_READY", "STORE_FAILED", "AUDIT_FAILED")
 _ERROR_BY_FAILURE = {FailureKind.TIMED_OUT: DeadlineExceededError, FailureKind.MISDELIVERED: InvalidResponseError}
 # Every release serves this path from memory, and it needs no grant.
 _LIVENESS_PATH = "/.well-known/jwks.json"
@@ -78,7 +78,7 @@ class RetryingRequest:
                 if time.monotonic() + delay >= self._deadline:
                     break
                 yield Pause(delay)
-            nodes = self._nodes.in_order(may_probe=not self._uses_whole_timeout)
+            nodes = self._nodes.in_order(self._call, may_probe=not self._uses_whole_timeout)
             for node in nodes:
                 remaining = self._deadline - time.monotonic()
                 if remaining <= 0:
@@ -86,7 +86,10 @@ class RetryingRequest:
                 # However short the deadline is, a silent node leaves time for the next one.
                 has_next = node is not nodes[-1] or (round_number == 0 and self._may_retry_behind(node))
                 share = remaining / 2 if has_next else remaining
-                outcome = yield from self._try_node(node, min(self._settings.attempt_timeout * 2**round_number, share))
+                timeout = min(self._settings.attempt_timeout * 2**round_number, share)
+                outcome = yield from self._try_node(node, timeout, has_other_nodes=len(nodes) > 1)
+                if isinstance(outcome, Reply):
+                    self._nodes.observe_routes_epoch(outcome.routes_epoch)
                 if isinstance(outcome, Reply) and outcome.status == 200:
                     self._nodes.record_success(node)
                     self._nodes.retry_budget.record_success()
@@ -109,8 +112,8 @@ class RetryingRequest:
         """Returns whether a further round may reach another node through the same URL."""
         return self._settings.retries > 0 and (self._settings.load_balanced or self._addresses.may_have_several(node))
 
-    def _try_node(self, node: Endpoint, timeout: float) -> Steps[Outcome]:
-        has_alternative = len(self._nodes) > 1 or self._settings.load_balanced or self._may_retry_behind(node)
+    def _try_node(self, node: Endpoint, timeout: float, *, has_other_nodes: bool) -> Steps[Outcome]:
+        has_alternative = has_other_nodes or self._settings.load_balanced or self._may_retry_behind(node)
         is_unrepeatable = self._call.effect is Effect.UNREPEATABLE_WRITE
         # The check also replaces a keep-alive connection that the node has closed.
         needs_check = is_unrepeatable or (self._uses_whole_timeout and has_alternative)
@@ -120,7 +123,8 @@ class RetryingRequest:
         outcome = yield from _send(self._attempt(node, timeout, needs_new_connection=False))
         is_lost = _is_connection_lost(outcome)
         is_in_time = time.monotonic() < min(started + _RESEND_WINDOW_SECONDS, self._deadline)
-        may_resend = self._is_idempotent or not (is_unrepeatable or self._settings.load_balanced)
+        is_one_node = node.is_learned or not self._settings.load_balanced
+        may_resend = self._is_idempotent or (is_one_node and not is_unrepeatable)
         if not (is_lost and is_in_time and may_resend):
             return outcome
         # The node may just have closed a keep-alive connection. If it accepts a new one immediately, it has not
@@ -158,6 +162,8 @@ class RetryingRequest:
             "Connect-Timeout-Ms": str(max(int(node_timeout * 1000), 1)),
             REQUEST_ID_HEADER: request_id,
         }
+        if node.is_learned:
+            headers["Sojourn-Node"] = node.node_id
         if traceparent := self._call.options.get("traceparent"):
             headers["traceparent"] = traceparent
         path = f"/{self._call.method}"
@@ -170,6 +176,8 @@ class RetryingRequest:
         error = _error(node, outcome)
         if error.reason in _UNHEALTHY_NODE_REASONS:
             self._nodes.record_failure(node)
+        elif error.reason == "OVERLOADED":
+            self._nodes.record_overload(node)
         else:
             self._nodes.record_success(node)
         if isinstance(outcome, Failure) and outcome.kind is FailureKind.MISDELIVERED:
@@ -192,7 +200,14 @@ class RetryingRequest:
 def _send(attempt: Attempt) -> Steps[Outcome]:
     outcome = yield attempt
     assert outcome is not None, "only a pause has no outcome"
+    if attempt.node.is_learned and isinstance(outcome, Reply) and _is_turned_away(outcome):
+        return Failure(FailureKind.NOT_SENT, f"HTTP status {outcome.status}")
     return outcome
+
+
+def _is_turned_away(reply: Reply) -> bool:
+    """Whether another node has the address, or the node lacks the API key. A 401 with an epoch came after admission."""
+    return reply.status == 421 or (reply.status == 401 and reply.routes_epoch is None)
 
 
 def _is_connection_lost(outcome: Outcome) -> bool:

@@ -40,6 +40,7 @@ class Pause:
 class Reply:
     status: int
     body: bytes = field(repr=False)
+    routes_epoch: int | None
 
 
 class FailureKind(enum.Enum):
@@ -55,6 +56,7 @@ class Failure:
     detail: str
     # The IP address that may have received the request.
     address: str | None = None
+    is_certificate_rejected: bool = False
 
 
 def time_left(deadline: float) -> float:

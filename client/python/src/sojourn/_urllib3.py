@@ -11,7 +11,7 @@ import urllib3
 from . import _http
 from ._config import Endpoint
 from ._exchange import CURRENT_EXCHANGE, Exchange, Network
-from ._steps import REQUEST_ID_HEADER, Attempt, Outcome, Reply, time_left
+from ._steps import REQUEST_ID_HEADER, Attempt, Outcome, time_left
 from ._urllib3_connection import PlainConnection, TlsConnection
 
 # urllib3 logs a warning for each connection beyond this number.
@@ -72,7 +72,7 @@ class BlockingTransport:
     def _create_pool(self, node: Endpoint) -> urllib3.HTTPConnectionPool:
         options: dict[str, Any] = {"maxsize": _IDLE_CONNECTIONS_MAX}
         if node.scheme == "https":
-            options |= {"ssl_context": self._network.tls, "server_hostname": node.host}
+            options |= {"ssl_context": self._network.tls, "server_hostname": node.tls_name or node.host}
         if proxy := self._network.proxy_for(node):
             manager: urllib3.PoolManager = urllib3.ProxyManager(proxy.endpoint.url, proxy_headers=proxy.headers)
         else:
@@ -90,7 +90,7 @@ def _read(response: urllib3.BaseHTTPResponse, exchange: Exchange) -> Outcome:
         body = bytearray()
         while chunk := response.read(_CHUNK_BYTES):
             _http.append_chunk(body, chunk)
-        return Reply(response.status, bytes(body))
+        return _http.reply(response.status, response.headers, body)
     finally:
         # A response that was read completely has already returned its connection to the pool.
         if response.connection is not None:
