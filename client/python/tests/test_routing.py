@@ -186,6 +186,17 @@ def test_routes_are_dropped_if_the_url_has_none(connect, proxy, monkeypatch):
     visit(client, 1)
 
 
+def test_routes_return_without_a_new_epoch(connect, proxy, monkeypatch):
+    """After a failover to a region without routes, the original one announces the same epoch."""
+    monkeypatch.setattr(_router, "REFRESH_SECONDS", 0)
+    client = connect(proxy.url)
+    until_verified(client)
+    proxy.edit_routes = lambda routes: routes.update(nodes=[], partitions=[])
+    until(client, lambda: not routes(client))
+    proxy.edit_routes = lambda _routes: None
+    until_verified(client)
+
+
 def router_threads():
     return {thread for thread in threading.enumerate() if thread.name == "sojourn-routes"}
 

@@ -86,7 +86,7 @@ class Router:
 
     def _needs_fetch(self) -> bool:
         if time.monotonic() >= self._refresh_at:
-            return self._is_outdated or bool(self._table.partitions)
+            return self._is_outdated or self._table.source is not None
         return self._is_outdated and not self._has_fetch_failed
 
     def _routes_to_check(self) -> list[Route]:
