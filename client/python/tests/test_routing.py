@@ -8,6 +8,7 @@ import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from types import SimpleNamespace
+from unittest import mock
 from urllib.request import ProxyHandler, build_opener
 
 import pytest
@@ -20,6 +21,11 @@ from sojourn import _router
 
 NODES = 6
 OPERATIONS_PORTS = os.environ["OPERATIONS_PORTS"].split(",")
+SHARED_CERTIFICATE_URL = os.environ["SHARED_CERTIFICATE_URL"]
+SHARED_CERTIFICATE_OPTIONS = {
+    "ca_file": os.environ["SHARED_CERTIFICATE_CA"],
+    "api_key": os.environ["SHARED_CERTIFICATE_API_KEY"],
+}
 
 
 def forwarded():
@@ -168,13 +174,24 @@ def test_a_sent_increment_is_resent_only_to_its_replica(connect, proxy, fronts):
 
 
 def test_nodes_may_share_a_certificate_and_be_behind_a_proxy(connect, tunnel):
-    settings = {name: os.environ[f"SHARED_CERTIFICATE_{name}"] for name in ("URL", "CA", "API_KEY")}
     for proxy in (None, tunnel.url):
-        client = connect(settings["URL"], ca_file=settings["CA"], api_key=settings["API_KEY"], proxy=proxy)
+        client = connect(SHARED_CERTIFICATE_URL, **SHARED_CERTIFICATE_OPTIONS, proxy=proxy)
         until_verified(client, 4)
         visit(client, 10)
         assert all(route.verified for route in routes(client))
     assert len({target for target, _ in tunnel.requests}) == 1 + 4
+
+
+def test_the_async_client_checks_host_names_if_the_application_uses_pyopenssl(monkeypatch):
+    monkeypatch.setattr("urllib3.util.ssl_.IS_PYOPENSSL", True)
+    mismatched = SHARED_CERTIFICATE_URL.replace("localhost", "127.0.0.1")
+    options = {**SHARED_CERTIFICATE_OPTIONS, **PATIENT, "retries": 0}
+    with closing(Awaited(sojourn.AsyncClient([SHARED_CERTIFICATE_URL, mismatched], **options))) as client:
+        until(client, lambda: routes(client))
+        client.aclose()
+        monkeypatch.setattr(socket, "getaddrinfo", mock.Mock(side_effect=socket.gaierror))
+        with pytest.raises(sojourn.UnavailableError, match="IP address mismatch"):
+            client.get_keys()
 
 
 def test_routes_are_dropped_if_the_url_has_none(connect, proxy, monkeypatch):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections.abc import Callable, Coroutine
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
 
 from . import _directory, _sessions, _tokens
@@ -75,7 +76,9 @@ class AsyncClient(ClientCore[_TransportByLoop]):
         # Importing aiohttp takes tenths of a second, which users of the blocking client should not pay.
         from ._aiohttp import AsyncTransport
 
-        self._create_transport = AsyncTransport
+        # The router uses urllib3, which may turn off a context's host name check in favor of its own.
+        network = replace(self._network, tls=self._create_tls_context())
+        self._create_transport = functools.partial(AsyncTransport, network)
         return ProcessLocal(dict)
 
     def _transport(self) -> AsyncTransport:
@@ -85,7 +88,7 @@ class AsyncClient(ClientCore[_TransportByLoop]):
             for loop in by_loop.copy():
                 if loop.is_closed():
                     by_loop.pop(loop, None)
-            by_loop[running] = self._create_transport(self._network)
+            by_loop[running] = self._create_transport()
         return by_loop[running]
 
     async def _run(self, call: Call[T]) -> T:

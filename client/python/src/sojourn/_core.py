@@ -60,7 +60,8 @@ class ClientCore(ABC, Generic[Connections]):
             proxy: The URL of an HTTP proxy for https:// URLs. Defaults to SOJOURN_PROXY.
         """
         endpoints = config.endpoints(url)
-        self._network = Network(config.tls_context(ca_file, endpoints), config.proxy(proxy))
+        self._create_tls_context = functools.partial(config.tls_context, ca_file, endpoints)
+        self._network = Network(self._create_tls_context(), config.proxy(proxy))
         # A proxy may connect to any of a name's addresses.
         load_balanced = load_balanced or any(map(self._network.proxy_for, endpoints))
         self._settings = RetrySettings(
