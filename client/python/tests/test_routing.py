@@ -88,6 +88,16 @@ def test_an_adopted_id_is_created_at_its_replica(connect):
     assert forwarded() == before
 
 
+def test_a_write_with_a_pinned_key_goes_to_the_configured_url(connect, proxy):
+    client = connect(proxy.url)
+    session = client.create(login="ada")
+    until_verified(client)
+    proxy.requests.clear()
+    client.update(session.id, increment={"n": 1}, idempotency_key=b"sojourn-pinned:1")
+    client.refresh_token(session.id, "api", idempotency_key=b"sojourn-pinned:" + os.urandom(16))
+    assert [request.method for request in proxy.requests] == ["Update", "Refresh"]
+
+
 def test_routing_can_be_turned_off(connect, proxy, monkeypatch):
     by_option = connect(proxy.url, routing=False)
     monkeypatch.setenv("SOJOURN_ROUTING", "off")

@@ -18,6 +18,8 @@ from .models import Consistency, Durability, Duration
 T = TypeVar("T")
 
 _TRACEPARENT = re.compile("[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
+# Its length is a multiple of 3, so it is also a prefix in base64.
+_PINNED_KEY_PREFIX = encode.data(b"sojourn-pinned:")
 
 
 class CallOptions(TypedDict, total=False):
@@ -73,6 +75,11 @@ class Call(Generic[T]):
     def causal_token(self) -> str:
         """The token that the request carries, in base64."""
         return str(self.message.get("options", self.message).get("causalToken", ""))
+
+    @property
+    def is_pinned(self) -> bool:
+        """Whether the caller's idempotency key is one that nodes do not share."""
+        return str(self.message.get("options", self.message).get("idempotencyKey")).startswith(_PINNED_KEY_PREFIX)
 
     @property
     def waits_for_regions(self) -> bool:

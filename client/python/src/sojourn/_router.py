@@ -47,7 +47,7 @@ class Router:
 
     def replicas(self, call: Call[Any]) -> list[Endpoint]:
         table = self._table
-        if not table.partitions:
+        if not table.partitions or call.is_pinned:
             return []
         if session_id := call.session_id or call.message.get("adoptedSessionId"):
             routes = table.partitions[partition(call.message["namespace"], str(session_id), len(table.partitions))]
