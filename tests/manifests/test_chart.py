@@ -107,6 +107,18 @@ def test_service_and_network_policy_carry_the_http_port(values, http_ports):
     assert {rule["ports"][0]["port"] for rule in rules if '"shop"' in json.dumps(rule)} == {6379} | http_ports
 
 
+@pytest.mark.parametrize("domain", ["", "eu.example"])
+def test_clients_can_route_to_the_host_that_a_pod_advertises(domain):
+    objects = render(
+        CHART, f"dns.domain={domain},tls.certManager.enabled=true,tls.certManager.issuerRef.name=ca,http.enabled=true"
+    )
+    settings = json.loads(objects["ConfigMap/sojourn"]["data"]["settings.json"])
+    # With a wildcard address, the HTTP port advertises the host of `node.advertise`.
+    assert settings["http"] == {"listen": "0.0.0.0:7301"}
+    host = settings["node"]["advertise"].format(name="sojourn-main-3").removesuffix(":7001")
+    assert host in objects["Certificate/sojourn-main-3-tls"]["spec"]["dnsNames"]
+
+
 def test_values_of_the_previous_release_keep_their_settings_and_ports(tmp_path):
     """`helm upgrade --reuse-values` renders the new templates with the old values.yaml."""
     reusing = shutil.copytree(CHART, tmp_path / "chart")
