@@ -7,6 +7,7 @@ import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from types import SimpleNamespace
 from unittest import mock
 from urllib.request import ProxyHandler, build_opener
@@ -98,11 +99,17 @@ def test_a_write_with_a_pinned_key_goes_to_the_configured_url(connect, proxy):
     assert [request.method for request in proxy.requests] == ["Update", "Refresh"]
 
 
-def test_routing_can_be_turned_off(connect, proxy, monkeypatch):
+def test_routing_can_be_turned_off(connect, eu, proxy, monkeypatch):
+    until_verified(eu)
+    # The configured node would generate only IDs that it stores itself.
+    sessions = [eu.create() for _ in range(2 * _router.RESPONSES_BEFORE_DISCOVERY)]
     by_option = connect(proxy.url, routing=False)
     monkeypatch.setenv("SOJOURN_ROUTING", "off")
     for client in (by_option, connect(proxy.url)):
-        assert forwarded_during_visits(client) > 0
+        before = forwarded()
+        for session in sessions:
+            client.get(session.id)
+        assert forwarded() > before
     assert not fetches(proxy)
 
 
@@ -267,7 +274,7 @@ class Load:
     def run(self, stopped):
         while not stopped.is_set():
             for session_id, count in self.counts.items():
-                self.client.update(session_id, {"round": self.rounds}, consistency="local_quorum")
+                self.write_round(session_id)
                 assert self.client.get(session_id).attributes == {"round": self.rounds}
                 try:
                     self.client.update(session_id, increment={"n": 1}, consistency="local_quorum", timeout=5)
@@ -275,6 +282,15 @@ class Load:
                 except (sojourn.OutcomeUnknownError, sojourn.ConsistencyNotReachedError):
                     count[1] += 1
             self.rounds += 1
+
+    def write_round(self, session_id):
+        write = partial(self.client.update, session_id, {"round": self.rounds}, consistency="local_quorum")
+        try:
+            write()
+        except sojourn.OutcomeUnknownError as error:
+            # A node has died after it replicated the write, and before it reported the outcome to its peers.
+            assert "another attempt with this idempotency key" in str(error)
+            write()
 
     def check(self):
         for session_id, (acknowledged, unknown) in self.counts.items():
