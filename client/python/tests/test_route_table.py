@@ -3,7 +3,7 @@
 import pytest
 
 from sojourn._config import endpoint
-from sojourn._routes import RouteTable, partition
+from sojourn._routes import RouteTable, partition, token_partition
 
 
 @pytest.mark.parametrize(
@@ -17,6 +17,11 @@ from sojourn._routes import RouteTable, partition
 )
 def test_partition(namespace, session_id, expected):
     assert [partition(namespace, session_id, count) for count in (256, 32768)] == expected
+
+
+@pytest.mark.parametrize("token", ["", "a", "a.b.c", "a.é.c", "a.e30.c", "a.W10.c", "a.eyJzaWQiOiJ4In0.c"])
+def test_a_malformed_token_has_no_partition(token):
+    assert token_partition(token, 256) is None
 
 
 @pytest.mark.parametrize(

@@ -175,6 +175,20 @@ def test_a_node_that_lacks_the_api_key_is_skipped(connect, proxy, fronts):
     visit(client, 3)
 
 
+def test_a_token_is_checked_at_the_replica_that_revoked_its_session(connect, proxy, fronts):
+    client = connect(proxy.url)
+    until_verified(client)
+    for _ in range(10):
+        session = client.create(login="ada")
+        token = client.mint_token(session.id, "api").token
+        for front in fronts:
+            front.requests.clear()
+        client.revoke(session.id)
+        assert client.introspect_token(token) is None
+        (replica,) = (front for front in fronts if front.requests)
+        assert [request.method for request in replica.requests] == ["Revoke", "Introspect"]
+
+
 def test_a_sent_increment_is_resent_only_to_its_replica(connect, proxy, fronts):
     client = connect(proxy.url, load_balanced=True)
     session = client.create()

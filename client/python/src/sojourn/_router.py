@@ -14,7 +14,7 @@ from . import _discovery as discovery
 from ._call import Call
 from ._config import Endpoint
 from ._exchange import Network
-from ._routes import Route, RouteTable, partition
+from ._routes import Route, RouteTable, partition, token_partition
 from ._urllib3 import BlockingTransport
 from .errors import InvalidResponseError
 
@@ -49,9 +49,8 @@ class Router:
         table = self._table
         if not table.partitions or call.is_pinned:
             return []
-        if session_id := call.session_id or call.message.get("adoptedSessionId"):
-            routes = table.partitions[partition(call.message["namespace"], str(session_id), len(table.partitions))]
-            return [node for route in routes if (node := route.verified)][:_REPLICAS_MAX]
+        if (index := _partition_of(call, len(table.partitions))) is not None:
+            return [node for route in table.partitions[index] if (node := route.verified)][:_REPLICAS_MAX]
         if call.method.endswith("/Create"):
             # A node generates an ID that it stores itself.
             nodes = [node for route in table.routes_by_id.values() if (node := route.verified)]
@@ -119,6 +118,14 @@ class Router:
             route.verified = verified
         else:
             route.suspend()
+
+
+def _partition_of(call: Call[Any], count: int) -> int | None:
+    if session_id := call.session_id or call.message.get("adoptedSessionId"):
+        return partition(call.message["namespace"], str(session_id), count)
+    if access_token := call.message.get("accessToken"):
+        return token_partition(str(access_token), count)
+    return None
 
 
 def _is_uwsgi_master() -> bool:

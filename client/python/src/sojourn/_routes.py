@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -9,6 +10,7 @@ from dataclasses import dataclass, field
 from blake3 import blake3
 
 from . import _config as config
+from . import _decode as decode
 from ._config import Endpoint
 from ._encode import Message
 from .errors import ConfigurationError
@@ -22,7 +24,20 @@ def partition(namespace: str, session_id: str, count: int) -> int:
     """A rotation appends a tilde and a secret to the ID, and does not move the session."""
     key = f"{namespace}\0{session_id.partition('~')[0]}".encode(errors="replace")
     prefix = blake3(key, derive_key_context=_PARTITION_KDF_CONTEXT).digest(2)
-    return int.from_bytes(prefix, "big") * count >> 16
+    return _partition_of_key(prefix, count)
+
+
+def token_partition(access_token: str, count: int) -> int | None:
+    """The claim `sid` is the session's key. It needs no verification here, because any node can serve the request."""
+    try:
+        claims = base64.urlsafe_b64decode(access_token.split(".")[1] + "==")
+    except (ValueError, IndexError):
+        return None
+    return decode.response(claims, lambda message: _partition_of_key(bytes.fromhex(message["sid"]), count))
+
+
+def _partition_of_key(key: bytes, count: int) -> int:
+    return int.from_bytes(key[:2], "big") * count >> 16
 
 
 @dataclass
