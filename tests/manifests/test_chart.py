@@ -15,13 +15,14 @@ from tests.support.processes import run, run_combined
 
 IMAGE = "--set=image.repository=registry.example/sojourn"
 CHART = ROOT / "deploy/helm/sojourn"
+AUTOSCALING = "serviceMonitor.enabled=true,autoscaling.enabled=true"
 # Values for `--set`, and a text that they must add to the manifests.
 CHART_OPTIONS = {
     "tls.certManager.enabled=true,tls.certManager.issuerRef.name=ca,clients[0].name=shop,tls.extraNames={10.0.0.1}": (
         "sojourn://sojourn/node/main/sojourn-main-11"
     ),
     "dns.domain=eu.example,dns.externalDns=true": 'external-dns.kubernetes.io/hostname: "eu.example"',
-    "serviceMonitor.enabled=true,autoscaling.enabled=true": "kind: ScaledObject",
+    AUTOSCALING: "kind: ScaledObject",
     "redis.tls=false,zone.fromNodeLabel=false": '"allow_plaintext": true',
     "keys.existingSecret=k,passwords.existingSecret=p,tls.existingCaSecret=c": "--ca-secret=c",
     "config.engine.log_disk_bytes_max=1073741824,grants=# none": '"log_disk_bytes_max": 1073741824',
@@ -31,6 +32,9 @@ CHART_OPTIONS = {
 NEWER_CHART_OPTIONS = {
     "http.tlsSecret=public": '"cert_file": "/run/sojourn-http-tls/tls.crt"',
     "operations.tls=true,serviceMonitor.enabled=true": "serverName: sojourn.default.svc.cluster.local",
+    f"{AUTOSCALING},autoscaling.scaleInSeconds=3600": "stabilizationWindowSeconds: 3600",
+    f"{AUTOSCALING},resources.limits.cpu=500m": "/ clamp_max(sojourn_cores, 500 / 1000))",
+    f"{AUTOSCALING},resources.limits.cpu=2": "/ clamp_max(sojourn_cores, 2))",
     "config.api.health_tls=true": "scheme: HTTPS",
     "backup.enabled=true,backup.keepFor=30d,backup.s3.url=s3://b/,backup.s3.caSecret=c": '"s3://b/main"',
     "restore.id=1,restore.from=us,backup.s3.url=s3://b,backup.s3.serviceAccountAnnotations.role=r": '{"role":"r"}',
@@ -41,6 +45,7 @@ WRONG_CHART_VALUES = {
     "replica=4": "replica",
     "region=EU": "region",
     "replicas=13": "must not exceed maxReplicas",
+    "autoscaling.scaleInSeconds=3601": "scaleInSeconds",
     "join.secret=s": "needs join.seeds",
     "backup.enabled=true": "needs backup.volume",
     "restore.id=1": "restore.id needs backup.volume or backup.s3.url",
@@ -119,6 +124,14 @@ def test_clients_can_route_to_the_host_that_a_pod_advertises(domain):
     assert host in objects["Certificate/sojourn-main-3-tls"]["spec"]["dnsNames"]
 
 
+def test_cache_utilization_is_accepted_and_ignored() -> None:
+    scalers = [
+        render(CHART, values)["ScaledObject/sojourn"]
+        for values in (AUTOSCALING, f"{AUTOSCALING},autoscaling.cacheUtilization=0.5")
+    ]
+    assert scalers[0] == scalers[1]
+
+
 def test_values_of_the_previous_release_keep_their_settings_and_ports(tmp_path):
     """`helm upgrade --reuse-values` renders the new templates with the old values.yaml."""
     reusing = shutil.copytree(CHART, tmp_path / "chart")
@@ -129,3 +142,4 @@ def test_values_of_the_previous_release_keep_their_settings_and_ports(tmp_path):
         after = render(chart, values)
         for name in ("ConfigMap/sojourn", "Service/sojourn", "Service/sojourn-nodes", "NetworkPolicy/sojourn"):
             assert after[name] == before[name]
+    assert render(reusing, values)["ScaledObject/sojourn"] == render(CHART, values)["ScaledObject/sojourn"]

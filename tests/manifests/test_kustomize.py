@@ -175,7 +175,7 @@ def test_probes_and_metrics_exist(objects: list[Object], cluster: Cluster) -> No
         assert response.status == 200 and response.body, probe
     triggers = of_kind("ScaledObject", objects)["spec"]["triggers"]
     figures = {name for it in triggers for name in re.findall(r"sojourn_\w+", it["metadata"]["query"])}
-    assert len(figures) == 4, figures
+    assert len(figures) == 3, figures
     metrics = fetch(cluster.nodes[0].operations_port, "/metrics").body.decode()
     for name in figures:
         assert re.search(rf"^{name}[ {{]", metrics, re.MULTILINE), f"a node has no {name}"

@@ -177,5 +177,11 @@ serviceMonitor:
 autoscaling:
   enabled: false
   prometheusAddress: http://prometheus-operated.monitoring:9090
+  # The target averages per node. The region grows if either is exceeded.
   cpuUtilization: 0.6
-  cacheUtilization: 0.8
+  queueDelaySeconds: 0.05
+  # The range of the Prometheus queries. It should cover at least four scrapes.
+  metricsWindowSeconds: 300
+  # How long the load must stay high before each added node, and low before each removed one.
+  scaleOutSeconds: 300
+  scaleInSeconds: 1800

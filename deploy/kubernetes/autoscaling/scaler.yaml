@@ -27,9 +27,9 @@ spec:
         serverAddress: http://prometheus-operated.monitoring:9090
         query: sum(rate(sojourn_cpu_seconds_total{service="REGION"}[5m]) / sojourn_cores)
         threshold: "0.6"
-    # Session cache utilization, as a fraction of each node's cache limit.
+    # Queue delay in seconds. The median ignores brief stalls, which would dominate an average.
     - type: prometheus
       metadata:
         serverAddress: http://prometheus-operated.monitoring:9090
-        query: sum(sojourn_cache_bytes{service="REGION"} / sojourn_cache_limit_bytes)
-        threshold: "0.8"
+        query: sum(quantile_over_time(0.5, sojourn_admission_delay_seconds{service="REGION"}[5m]))
+        threshold: "0.05"

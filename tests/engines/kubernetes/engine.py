@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from tests.support import ROOT
+from tests.support import ROOT, tools
 from tests.support.pages import blocks, substitute
 from tests.support.polling import wait_until
 from tests.support.processes import run
@@ -48,6 +48,28 @@ class Engine:
         files = self.sandbox.home / f"sojourn-{tag}"
         run(ROOT / "deploy/container/files", binaries, files)
         self.sandbox.run(HERE / "import-image", files / "image", f"{IMAGE}:{tag}")
+
+    def define_kind(self, group: str, version: str, kind: str) -> None:
+        """Lets Kubernetes store an operator's objects. The operator itself does not run."""
+        plural = f"{kind.lower()}s"
+        schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+        definition = {
+            "apiVersion": "apiextensions.k8s.io/v1",
+            "kind": "CustomResourceDefinition",
+            "metadata": {"name": f"{plural}.{group}"},
+            "spec": {
+                "group": group,
+                "scope": "Namespaced",
+                "names": {"kind": kind, "plural": plural},
+                "versions": [{"name": version, "served": True, "storage": True, "schema": schema}],
+            },
+        }
+        self.kubectl("eu", "create", "--filename=-", stdin=json.dumps(definition))
+
+    def import_express(self) -> None:
+        """Imports the image of application.yaml."""
+        modules = tools.npm("express@4.22.3", "express-session@1.19.0", "connect-redis@9.0.0", "redis@5.12.5")
+        self.sandbox.run(HERE / "import-express", modules)
 
     def helm(self, action: str, region: str, *arguments: str, status: int = 0) -> str:
         """Installs or upgrades a region, and waits until it is ready."""

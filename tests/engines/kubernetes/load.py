@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import http.client
+import json
 import threading
+import urllib.parse
 import uuid
 from collections import Counter
 from dataclasses import dataclass, field
 
+from tests.engines.kubernetes.engine import Engine
+from tests.support.resp import Client
 from tests.support.sandbox import Sandbox
 from tests.support.web import fetch
 
@@ -102,3 +106,23 @@ class Load:
             session.state = "logged out"
             if self._request(host, "GET", "/me", session.cookie)[0] != "nobody":
                 self.violations.append(f"{self.phase}: a session was served right after its logout")
+
+
+def find_wrong_sessions(engine: Engine, region: str, application: str, sessions: list[Session]) -> list[str]:
+    """Compares each session in a region, as the application and a Redis client see it, with the record."""
+    problems = []
+    with (
+        engine.connect_to_redis(region, f"sojourn.{region}.svc.cluster.local") as connection,
+        Client(connection) as redis,
+    ):
+        redis.text("AUTH", engine.secret(f"shop-{region}", "sojourn-client-shop")["redis-password"])
+        for session in sessions:
+            user = request_page(engine.sandbox, application, "GET", "/me", session.cookie)[0]
+            if session.state == "logged out" and user != "nobody":
+                problems.append(f"{region} serves a logged-out session")
+            if session.state == "live":
+                session_id = urllib.parse.unquote(session.cookie).partition("=s:")[2].partition(".")[0]
+                visits = json.loads(redis.text("GET", f"sess:{session_id}") or "{}").get("visits", 0)
+                if user != session.user or visits < session.acknowledged_visits:
+                    problems.append(f"{region} lost an acknowledged write")
+    return problems

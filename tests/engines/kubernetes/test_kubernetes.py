@@ -5,15 +5,12 @@ from __future__ import annotations
 import json
 import ssl
 import subprocess
-import urllib.parse
 from collections import Counter
 
 import pytest
 
 from tests.engines.kubernetes.engine import HERE, IMAGE, TIMEOUT_S, Engine, wait_on_kubernetes
-from tests.engines.kubernetes.load import Load, Session, request_page
-from tests.support import tools
-from tests.support.resp import Client
+from tests.engines.kubernetes.load import Load, find_wrong_sessions
 
 REGIONS = ("eu", "us")
 # The default requests of eight nodes do not fit on two cores.
@@ -32,8 +29,7 @@ pytestmark = pytest.mark.scenario
 @pytest.fixture(scope="module", autouse=True)
 def applications(engine: Engine) -> list[str]:
     """Follows the guide, and returns the addresses of the applications."""
-    modules = tools.npm("express@4.22.3", "express-session@1.19.0", "connect-redis@9.0.0", "redis@5.12.5")
-    engine.sandbox.run(HERE / "import-express", modules)
+    engine.import_express()
     for namespace in (*REGIONS, *(f"shop-{region}" for region in REGIONS)):
         engine.sandbox.run("kubectl", "create", "namespace", namespace)
         engine.sandbox.run("kubectl", "label", "namespace", namespace, "pod-security.kubernetes.io/enforce=restricted")
@@ -164,26 +160,6 @@ def test_cron_jobs(engine: Engine) -> None:
         engine.kubectl("us", "wait", f"job/{job}", "--for=condition=Complete", f"--timeout={TIMEOUT_S}s")
         log = engine.kubectl("us", "logs", f"job/{job}")
         assert expected in log, f"the {job} job logged: {log}"
-
-
-def find_wrong_sessions(engine: Engine, region: str, application: str, sessions: list[Session]) -> list[str]:
-    """Compares each session in a region, as the application and a Redis client see it, with the record."""
-    problems = []
-    with (
-        engine.connect_to_redis(region, f"sojourn.{region}.svc.cluster.local") as connection,
-        Client(connection) as redis,
-    ):
-        redis.text("AUTH", engine.secret(f"shop-{region}", "sojourn-client-shop")["redis-password"])
-        for session in sessions:
-            user = request_page(engine.sandbox, application, "GET", "/me", session.cookie)[0]
-            if session.state == "logged out" and user != "nobody":
-                problems.append(f"{region} serves a logged-out session")
-            if session.state == "live":
-                session_id = urllib.parse.unquote(session.cookie).partition("=s:")[2].partition(".")[0]
-                visits = json.loads(redis.text("GET", f"sess:{session_id}") or "{}").get("visits", 0)
-                if user != session.user or visits < session.acknowledged_visits:
-                    problems.append(f"{region} lost an acknowledged write")
-    return problems
 
 
 def test_no_acknowledged_write_is_lost_and_no_logout_is_undone(engine, applications, load):

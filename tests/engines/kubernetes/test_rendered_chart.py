@@ -25,27 +25,9 @@ def wait_for_setup(engine: Engine) -> None:
     engine.kubectl("eu", "wait", "job", SETUP_JOBS, "--for=condition=Complete", f"--timeout={TIMEOUT_S}s")
 
 
-def define_kind(engine: Engine, group: str, version: str, kind: str) -> None:
-    """Lets Kubernetes store an operator's objects. The operator itself does not run."""
-    plural = f"{kind.lower()}s"
-    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-    definition = {
-        "apiVersion": "apiextensions.k8s.io/v1",
-        "kind": "CustomResourceDefinition",
-        "metadata": {"name": f"{plural}.{group}"},
-        "spec": {
-            "group": group,
-            "scope": "Namespaced",
-            "names": {"kind": kind, "plural": plural},
-            "versions": [{"name": version, "served": True, "storage": True, "schema": schema}],
-        },
-    }
-    engine.kubectl("eu", "create", "--filename=-", stdin=json.dumps(definition))
-
-
 def test_rendered_chart_starts(engine: Engine) -> None:
-    define_kind(engine, "keda.sh", "v1alpha1", "ScaledObject")
-    define_kind(engine, "monitoring.coreos.com", "v1", "ServiceMonitor")
+    engine.define_kind("keda.sh", "v1alpha1", "ScaledObject")
+    engine.define_kind("monitoring.coreos.com", "v1", "ServiceMonitor")
     write_values(engine)
     engine.follow(GUIDE, "Rendered manifests")
     wait_for_setup(engine)

@@ -1,6 +1,15 @@
 {{- if .Values.autoscaling.enabled }}
 {{- $name := include "sojourn.name" . }}
-{{- $nodes := printf "{namespace=%q, service=\"%s-nodes\"}" .Release.Namespace $name -}}
+{{- /* `helm upgrade --reuse-values` lacks the defaults of values that are newer than the installed chart. */}}
+{{- $defaults := dict "queueDelaySeconds" 0.05 "metricsWindowSeconds" 300 "scaleOutSeconds" 300 "scaleInSeconds" 1800 }}
+{{- $values := merge dict .Values.autoscaling $defaults }}
+{{- $nodes := printf "{namespace=%q, service=\"%s-nodes\"}" .Release.Namespace $name }}
+{{- $samples := printf "%s[%ds]" $nodes (int $values.metricsWindowSeconds) }}
+{{- /* A node reports at least one core, so it could never reach the target under a lower CPU limit. */}}
+{{- $cores := "sojourn_cores" }}
+{{- with ((.Values.resources).limits).cpu }}
+{{- $cores = printf "clamp_max(sojourn_cores, %s)" (toString . | replace "m" " / 1000") }}
+{{- end -}}
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
@@ -13,27 +22,29 @@ spec:
     horizontalPodAutoscalerConfig:
       # Change one node at a time, and only under a sustained trend, because each change moves data.
       behavior:
-        scaleUp:
-          stabilizationWindowSeconds: 300
+        {{- range $direction, $seconds := dict "scaleUp" $values.scaleOutSeconds "scaleDown" $values.scaleInSeconds }}
+        {{ $direction }}:
+          stabilizationWindowSeconds: {{ int $seconds }}
           policies:
-            - {type: Pods, value: 1, periodSeconds: 300}
-        scaleDown:
-          stabilizationWindowSeconds: 1800
-          policies:
-            - {type: Pods, value: 1, periodSeconds: 1800}
+            {{- /* Kubernetes rejects a longer period. */}}
+            - {type: Pods, value: 1, periodSeconds: {{ min $seconds 1800 }}}
+        {{- end }}
   # Each trigger requests (sum over all nodes / threshold) nodes. The higher result is used.
   triggers:
     - type: prometheus
+      name: cpu
       metadata:
-        serverAddress: {{ quote .Values.autoscaling.prometheusAddress }}
-        query: {{ printf "sum(rate(sojourn_cpu_seconds_total%s[5m]) / sojourn_cores)" $nodes | quote }}
-        threshold: {{ quote .Values.autoscaling.cpuUtilization }}
+        serverAddress: {{ quote $values.prometheusAddress }}
+        query: {{ printf "sum(rate(sojourn_cpu_seconds_total%s) / %s)" $samples $cores | quote }}
+        threshold: {{ quote $values.cpuUtilization }}
         # Missing metrics must not look like an idle region.
         ignoreNullValues: "false"
     - type: prometheus
+      name: queue-delay
       metadata:
-        serverAddress: {{ quote .Values.autoscaling.prometheusAddress }}
-        query: {{ printf "sum(sojourn_cache_bytes%s / sojourn_cache_limit_bytes)" $nodes | quote }}
-        threshold: {{ quote .Values.autoscaling.cacheUtilization }}
+        serverAddress: {{ quote $values.prometheusAddress }}
+        # The median ignores brief stalls, which would dominate an average.
+        query: {{ printf "sum(quantile_over_time(0.5, sojourn_admission_delay_seconds%s))" $samples | quote }}
+        threshold: {{ quote $values.queueDelaySeconds }}
         ignoreNullValues: "false"
 {{- end }}
