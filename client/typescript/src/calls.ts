@@ -25,9 +25,7 @@ export function createCall(given: options.CreateOptions): Call {
     loginProof,
     changes,
   };
-  const call = sessionWrite("Create", effect, fields, write);
-  // Another node would learn of a login only later, so its session list and the user's limit could miss it.
-  return { ...call, sessionId: id, isPinned: call.isPinned || Boolean(given.login) };
+  return { ...sessionWrite("Create", effect, fields, write), sessionId: id };
 }
 
 export function sessionWrite(
@@ -37,8 +35,13 @@ export function sessionWrite(
   { causalToken, allowStale, ...rest }: options.WriteOptions & options.CausalOptions,
 ): Call {
   const write = encode.write(rest);
-  const message = (token?: string): object => ({ options: { causalToken: token, ...write.options }, ...fields });
-  return { path: `${SESSIONS}/${method}`, effect, message, causalToken, allowStale, ...write.delivery };
+  const message = (token: string | undefined, keyPrefix = ""): object => {
+    const idempotencyKey = keyPrefix + write.options.idempotencyKey;
+    return { options: { causalToken: token, ...write.options, idempotencyKey }, ...fields };
+  };
+  // A caller's own key may already have been used in an earlier call.
+  const marksAttempts = method === "Update" && rest.idempotencyKey === undefined;
+  return { path: `${SESSIONS}/${method}`, effect, message, causalToken, allowStale, marksAttempts, ...write.delivery };
 }
 
 export function logoutWrite(

@@ -29,7 +29,13 @@ export function delivery(given: options.RequestOptions, waitsForReplicas = false
   return { namespace, timeoutMs, traceparent, waitsForReplicas, isPinned: encodedKey.startsWith(PINNED_KEY_PREFIX) };
 }
 
-export function write(given: options.WriteOptions, waits = false): { options: object; delivery: Delivery } {
+interface WriteFields {
+  consistency: string | undefined;
+  durability: string | undefined;
+  idempotencyKey: string;
+}
+
+export function write(given: options.WriteOptions, waits = false): { options: WriteFields; delivery: Delivery } {
   const { consistency, durability, idempotencyKey: key, ...rest } = given;
   const encodedKey = idempotencyKey(key);
   return {

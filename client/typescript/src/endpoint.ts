@@ -1,11 +1,15 @@
 import { randomUUID } from "node:crypto";
+import { type Batch, BatchQueue } from "./batching/queue.js";
+import { BatchResultReader } from "./batching/results.js";
 import type { Config } from "./config.js";
 import { errorFromWire, type WireError } from "./error-mapping.js";
 import { RateLimitedError, SojournError, UnavailableError } from "./errors.js";
-import { type HttpResponse, REQUEST_ID_HEADER } from "./http/connection.js";
-import { MisdeliveryError, ProtocolError, TimeoutError } from "./http/errors.js";
+import { type HttpRequest, type HttpResponse, REQUEST_ID_HEADER } from "./http/connection.js";
+import { connectionError, MisdeliveryError, ProtocolError, TimeoutError } from "./http/errors.js";
 import { Exchange, type Timing } from "./http/exchange.js";
+import { inNextTurn } from "./http/next-turn.js";
 import { Pool } from "./http/pool.js";
+import { parseObject } from "./validation.js";
 
 /** The node's deadline is earlier than the client's by up to this much, so that its error arrives in time. */
 const RESPONSE_MARGIN_MS_MAX = 100;
@@ -25,9 +29,11 @@ export interface Failure {
   wasMisdelivered?: boolean;
   /** True if a learned URL leads to something that rejects the request, although the configured URLs may serve it. */
   wasMisdirected?: boolean;
+  /** True if the attempt was part of a batch that was rejected as a whole. It may succeed alone. */
+  wasBatchRejected?: boolean;
 }
 
-export type Outcome = ({ response: unknown } | Failure) & { routesEpoch?: number };
+export type Outcome = ({ response: unknown; acceptsMarks: boolean } | Failure) & { routesEpoch?: number };
 
 /** The result of a `GET`. It has no status if there was no response. */
 export interface Fetched {
@@ -46,6 +52,7 @@ export interface NodeIdentity {
 export class Endpoint {
   readonly isLearned: boolean;
   readonly #pool: Pool;
+  readonly #queue = new BatchQueue((batch) => this.#sendBatch(batch));
   readonly #authorization: string[];
   readonly #connectHeaders: string[];
 
@@ -60,18 +67,12 @@ export class Endpoint {
     const isProxied = url.protocol === "https:";
     this.#pool = new Pool({ url, certificateHost, ca, proxy: isProxied ? proxy : undefined }, connectionsMax);
     this.#authorization = ["authorization", `Bearer ${apiKey}`];
-    this.#connectHeaders = [
-      ...this.#authorization,
-      "content-type",
-      "application/json",
-      "connect-protocol-version",
-      "1",
-    ];
+    this.#connectHeaders = [...this.#authorization, "connect-protocol-version", "1"];
     if (node) this.#connectHeaders.push("sojourn-node", node.id);
   }
 
   get isBusy(): boolean {
-    return this.#pool.isBusy;
+    return this.#pool.isBusy || !this.#queue.isEmpty;
   }
 
   get isResolving(): boolean {
@@ -82,28 +83,10 @@ export class Endpoint {
     return this.#pool.destination.proxy !== undefined || this.#pool.addresses.mayBeSeveral;
   }
 
-  /** Sends one Connect request, without retries. */
-  async send(attempt: Attempt): Promise<Outcome> {
-    const { path, body, timeoutMs, traceparent } = attempt;
-    const requestId = randomUUID();
-    const nodeTimeoutMs = Math.ceil(timeoutMs - Math.min(timeoutMs / 10, RESPONSE_MARGIN_MS_MAX));
-    const headers = [...this.#connectHeaders, REQUEST_ID_HEADER, requestId, "connect-timeout-ms", `${nodeTimeoutMs}`];
-    if (traceparent !== undefined) headers.push("traceparent", traceparent);
-    const exchange = new Exchange(this.#pool, { method: "POST", path, headers, body, requestId });
-    let response: HttpResponse;
-    try {
-      response = await exchange.run(attempt);
-    } catch (cause) {
-      return {
-        error: this.#fromCause(cause as Error),
-        mayHaveBeenApplied: exchange.isSent,
-        wasConnectionStale: exchange.wasConnectionStale,
-        wasMisdelivered: cause instanceof MisdeliveryError,
-      };
-    }
-    const outcome = this.#parse(response, exchange.isSent);
-    outcome.routesEpoch = response.routesEpoch;
-    return outcome;
+  /** Makes one attempt, without retries. */
+  send(attempt: Attempt): Promise<Outcome> {
+    if (!this.#queue.accepts(attempt)) return this.#sendAlone(attempt);
+    return new Promise((resolve) => this.#queue.add({ attempt, resolve }));
   }
 
   /** Sends a `GET` in the background, which does not keep the process alive. */
@@ -121,7 +104,77 @@ export class Endpoint {
   }
 
   close(): void {
+    for (const { resolve } of this.#queue.take().flat()) {
+      resolve({ error: this.#fromCause(connectionError("ECONNABORTED")), mayHaveBeenApplied: false });
+    }
     this.#pool.close();
+  }
+
+  async #sendAlone(attempt: Attempt): Promise<Outcome> {
+    const exchange = this.#post(attempt, "application/json", attempt.body);
+    let response: HttpResponse;
+    try {
+      response = await exchange.run(attempt);
+    } catch (cause) {
+      return this.#toFailure(cause as Error, exchange);
+    }
+    if (response.acceptsBatches) this.#queue.allow(attempt.path);
+    return this.#toOutcome(response.status, parseObject(response.text), response, exchange.isSent);
+  }
+
+  async #sendBatch(batch: Batch): Promise<void> {
+    const [first] = batch;
+    if (batch.length === 1) return first.resolve(await this.#sendAlone(first.attempt));
+    const reader = new BatchResultReader();
+    const unanswered = new Map(batch.entries());
+    const body = batch.map((call) => call.attempt.body).join("\n");
+    const exchange = this.#post(first.attempt, "application/x-ndjson", body, (chunk, head) => {
+      for (const result of reader.read(chunk)) {
+        const call = unanswered.get(result.index);
+        unanswered.delete(result.index);
+        inNextTurn(() => call?.resolve(this.#toOutcome(result.status, result.body, head, true)));
+      }
+    });
+    try {
+      const response = await exchange.run(first.attempt);
+      const wasBatchRejected = isRejection(response.status);
+      if (wasBatchRejected) this.#queue.pause();
+      for (const { resolve } of unanswered.values()) {
+        const outcome = this.#toOutcome(response.status, parseObject(response.text), response, exchange.isSent);
+        resolve(Object.assign(outcome, { wasBatchRejected }));
+      }
+    } catch (cause) {
+      for (const { resolve } of unanswered.values()) resolve(this.#toFailure(cause as Error, exchange));
+    }
+  }
+
+  #post(
+    { path, timeoutMs, traceparent }: Attempt,
+    type: string,
+    body: string,
+    onChunk?: HttpRequest["onChunk"],
+  ): Exchange {
+    const requestId = randomUUID();
+    const nodeTimeoutMs = Math.ceil(timeoutMs - Math.min(timeoutMs / 10, RESPONSE_MARGIN_MS_MAX));
+    const headers = [...this.#connectHeaders, "content-type", type, REQUEST_ID_HEADER, requestId];
+    headers.push("connect-timeout-ms", `${nodeTimeoutMs}`);
+    if (traceparent !== undefined) headers.push("traceparent", traceparent);
+    return new Exchange(this.#pool, { method: "POST", path, headers, body, requestId, onChunk });
+  }
+
+  #toFailure(cause: Error, exchange: Exchange): Failure {
+    return {
+      error: this.#fromCause(cause),
+      mayHaveBeenApplied: exchange.isSent,
+      wasConnectionStale: exchange.wasConnectionStale,
+      wasMisdelivered: cause instanceof MisdeliveryError,
+    };
+  }
+
+  #toOutcome(status: number, body: object | undefined, head: HttpResponse, isSent: boolean): Outcome {
+    const outcome = this.#parse(status, body, head, isSent);
+    outcome.routesEpoch = head.routesEpoch;
+    return outcome;
   }
 
   #fromCause(cause: NodeJS.ErrnoException): SojournError {
@@ -133,9 +186,13 @@ export class Endpoint {
     return this.#unavailable("unavailable", "CONNECTION_FAILED", `failed: ${code ?? name}`);
   }
 
-  #parse({ status, text, routesEpoch }: HttpResponse, isSent: boolean): Outcome {
-    const body = parseObject(text);
-    if (body && status === 200) return { response: body };
+  #parse(
+    status: number,
+    body: object | undefined,
+    { routesEpoch, acceptsMarks }: HttpResponse,
+    isSent: boolean,
+  ): Outcome {
+    if (body && status === 200) return { response: body, acceptsMarks };
     if (body && "reason" in body && "code" in body) {
       const error = errorFromWire(body as WireError);
       const mayHaveBeenApplied = isSent && ["TIMED_OUT", "STORE_FAILED"].includes(error.reason);
@@ -150,9 +207,9 @@ export class Endpoint {
       const error = new RateLimitedError({ code: "resource_exhausted", reason: "BAD_RESPONSE", message });
       return { error, mayHaveBeenApplied: false };
     }
-    const isRejection = status >= 300 && status < 500 && status !== 408;
-    if (isRejection)
+    if (isRejection(status)) {
       return { error: this.#badResponse(what), mayHaveBeenApplied: false, wasMisdirected: this.isLearned };
+    }
     return { error: this.#unavailable("unavailable", "BAD_RESPONSE", `returned ${what}`), mayHaveBeenApplied: isSent };
   }
 
@@ -166,11 +223,6 @@ export class Endpoint {
   }
 }
 
-function parseObject(text: string): object | undefined {
-  try {
-    const value: unknown = JSON.parse(text);
-    return typeof value === "object" && value !== null ? value : undefined;
-  } catch {
-    return undefined;
-  }
+function isRejection(status: number): boolean {
+  return status >= 300 && status < 500 && status !== 408;
 }

@@ -7,7 +7,7 @@ import type { CausalOptions } from "./options.js";
 import { type Request, Transport } from "./transport.js";
 import type * as wire from "./wire.js";
 
-export type Call = Pick<Request, "path" | "effect" | "message" | "retryLookup" | "onStale"> &
+export type Call = Pick<Request, "path" | "effect" | "message" | "retryLookup" | "onStale" | "marksAttempts"> &
   encode.Delivery &
   CausalOptions & {
     /** The session ID in the message, for routing. */
@@ -87,7 +87,7 @@ export class Rpc {
     const request: Request = Object.assign({}, call);
     request.causalToken = causalToken === undefined ? undefined : encode.token("causalToken", causalToken);
     request.placement = call.isPinned ? undefined : placement;
-    request.message = (token) => Object.assign({}, address, call.message(token));
+    request.message = (token, keyPrefix) => Object.assign({}, address, call.message(token, keyPrefix));
     return this.#transport.call(request) as Promise<Response>;
   }
 }

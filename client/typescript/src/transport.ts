@@ -9,6 +9,9 @@ import { checkInteger, stringifyMessage } from "./validation.js";
 
 const BACKOFF_BASE_MS = 50;
 const BACKOFF_MS_MAX = 1_000;
+// The last character pads each prefix to a whole number of base64 groups.
+const FIRST_ATTEMPT_PREFIX = btoa("sojourn-first:-");
+const RETRY_PREFIX = btoa("sojourn-retry:-");
 
 /**
  * Whether a request may be sent again after an attempt with an unknown outcome.
@@ -21,8 +24,10 @@ export type Effect = "read" | "idempotent" | "non-idempotent";
 export interface Request {
   path: string;
   effect: Effect;
-  /** Builds the message. The argument is the causal token in base64, unless an attempt goes without it. */
-  message: (causalToken: string | undefined) => object;
+  /** Builds the message. Both arguments are in base64. An attempt may go without the causal token. */
+  message: (causalToken: string | undefined, idempotencyKeyPrefix?: string) => object;
+  /** Whether the idempotency key may tell the first attempt from retries, which saves the nodes their coordination. */
+  marksAttempts?: boolean;
   placement?: Placement;
   causalToken?: string;
   /** Whether to drop the causal token once a node has rejected it or waited for it in vain. */
@@ -41,6 +46,7 @@ export class Transport {
   readonly #selector: EndpointSelector;
   readonly #retryBudget = new RetryBudget();
   #isClosed = false;
+  #clusterAcceptsMarks = false;
 
   constructor(config: Config) {
     this.#config = config;
@@ -53,6 +59,7 @@ export class Transport {
     const remainingMs = (): number => Math.ceil(deadline - performance.now());
     const failures = new Failures(request.effect);
     let causalToken = request.causalToken;
+    const isMarked = request.marksAttempts && causalToken && this.#clusterAcceptsMarks;
 
     for (let round = 0; ; round += 1) {
       let retryAfterMs = 0;
@@ -64,13 +71,17 @@ export class Transport {
           const hasNextAddress = round === 0 && this.#config.attemptsPerNodeMax > 1 && endpoint.mayHaveSeveralAddresses;
           const shareMs = !isLast || hasNextAddress ? Math.ceil(remainingMs() / 2) : remainingMs();
           const silenceMs = Math.min(this.#config.attemptTimeoutMs * 2 ** round, shareMs);
-          const outcome = await endpoint.send(this.#attempt(request, causalToken, silenceMs, remainingMs()));
+          const mark = failures.unknownOutcome ? RETRY_PREFIX : FIRST_ATTEMPT_PREFIX;
+          const message = request.message(causalToken, isMarked ? mark : undefined);
+          const outcome = await endpoint.send(this.#attempt(request, message, causalToken, silenceMs, remainingMs()));
           this.#selector.noteRoutesEpoch(outcome.routesEpoch);
           if ("response" in outcome) {
             this.#selector.markHealthy(endpoint);
             this.#retryBudget.recordSuccess();
+            this.#clusterAcceptsMarks = outcome.acceptsMarks;
             return outcome.response;
           }
+          if (outcome.wasBatchRejected) continue;
           if (outcome.wasMisdirected) {
             this.#selector.markFailed(endpoint);
             break;
@@ -108,7 +119,13 @@ export class Transport {
     this.#selector.close();
   }
 
-  #attempt(request: Request, causalToken: string | undefined, silenceMs: number, remainingMs: number): Attempt {
+  #attempt(
+    request: Request,
+    message: object,
+    causalToken: string | undefined,
+    silenceMs: number,
+    remainingMs: number,
+  ): Attempt {
     const needsWholeDeadline = request.effect === "non-idempotent" || request.waitsForReplicas;
     // The node may wait for the token in vain, so leave time for an attempt without it.
     const availableMs = request.allowStale && causalToken ? Math.ceil(remainingMs / 2) : remainingMs;
@@ -117,7 +134,7 @@ export class Transport {
     const retryableProbing = request.effect === "read" ? "never" : "unless-just-responded";
     return {
       path: request.path,
-      body: stringifyMessage(request.message(causalToken)),
+      body: stringifyMessage(message),
       traceparent: request.traceparent,
       timeoutMs: needsWholeDeadline ? availableMs : Math.min(silenceMs, availableMs),
       probing: needsWholeDeadline ? "always" : retryableProbing,

@@ -22,3 +22,12 @@ function rejectNonFiniteNumbers(name: string, value: unknown): unknown {
   if (typeof value === "number" && !Number.isFinite(value)) throw new UsageError(`${name} must be a finite number`);
   return value;
 }
+
+export function parseObject(text: string): object | undefined {
+  try {
+    const value: unknown = JSON.parse(text);
+    return typeof value === "object" && value !== null ? value : undefined;
+  } catch {
+    return undefined;
+  }
+}

@@ -13,7 +13,8 @@ export async function startProxy(t, target, { intercept = () => undefined, tls }
   const forward = async (request, response) => {
     if (request.method === "HEAD") return response.writeHead(200, { "content-length": 0 }).end();
     const body = await buffer(request);
-    const seen = { method: request.url.split("/").at(-1), headers: request.headers, message: JSON.parse(body) };
+    const messages = `${body}`.split("\n").map((line) => JSON.parse(line));
+    const seen = { method: request.url.split("/").at(-1), headers: request.headers, message: messages[0], messages };
     const number = requests.push(seen);
     const { headers } = request;
     http

@@ -1,15 +1,17 @@
 import type { Dispatcher } from "undici";
-import { inNextBatch } from "./batch.js";
 import { connectionError, fromUndici, MisdeliveryError } from "./errors.js";
 import { despiteFakeTimers } from "./fake-timers.js";
 import type { Link } from "./link.js";
+import { inNextTurn } from "./next-turn.js";
 import { Client } from "./undici.js";
 
 export const REQUEST_ID_HEADER = "sojourn-request-id";
 const ROUTES_HEADER = "sojourn-routes";
+const MARKED_ATTEMPTS_HEADER = "sojourn-marked-attempts";
+const BATCHES_HEADER = "sojourn-batches";
 const IDLE_TIMEOUT_MS = 20_000;
 const RESPONSE_BYTES_MAX = 128 * 1024 * 1024;
-/** A response in the same event loop iteration shows that the server runs, unless the loop was blocked this long. */
+/** A response in the last two event loop iterations shows that the server runs, unless the loop was blocked this long. */
 const JUST_RESPONDED_MS = 50;
 
 export interface HttpRequest extends Pick<Dispatcher.DispatchOptions, "method" | "path" | "body" | "reset"> {
@@ -19,12 +21,17 @@ export interface HttpRequest extends Pick<Dispatcher.DispatchOptions, "method" |
   requestId: string;
   /** Whether the process may exit while the request is in flight. */
   isBackground?: boolean;
+  /** Receives the body of a 200 response as it arrives, instead of `text`. */
+  onChunk?: (chunk: Buffer, head: HttpResponse) => void;
 }
 
 export interface HttpResponse {
   status: number;
   text: string;
   routesEpoch: number | undefined;
+  /** Whether the cluster recognizes idempotency keys that mark their attempt. */
+  acceptsMarks: boolean;
+  acceptsBatches: boolean;
 }
 
 /** An undici client with one socket, and one request at a time. Any failure closes it. */
@@ -71,7 +78,13 @@ export class Connection {
     this.hasResponse = false;
     return new Promise((resolve, reject) => {
       if (this.#isClosed) return reject(connectionError("ECONNRESET"));
-      const response: HttpResponse = { status: 0, text: "", routesEpoch: undefined };
+      const response: HttpResponse = {
+        status: 0,
+        text: "",
+        routesEpoch: undefined,
+        acceptsMarks: false,
+        acceptsBatches: false,
+      };
       const chunks: Buffer[] = [];
       const handler: Dispatcher.DispatchHandlers = {
         onConnect: () => {
@@ -85,7 +98,11 @@ export class Connection {
           readHeaders(headers, request.requestId, response);
           return true;
         },
-        onData: (chunk) => chunks.push(chunk) > 0,
+        onData: (chunk) => {
+          if (request.onChunk && response.status === 200) request.onChunk(chunk, response);
+          else chunks.push(chunk);
+          return true;
+        },
         onComplete: () => {
           response.text = (chunks.length === 1 ? (chunks[0] as Buffer) : Buffer.concat(chunks)).toString();
           this.#complete(() => resolve(response));
@@ -112,13 +129,16 @@ export class Connection {
   #complete(deliver: () => void): void {
     this.#reject = undefined;
     this.wasUsed = true;
-    this.#justRespondedUntil = performance.now() + JUST_RESPONDED_MS;
+    const until = performance.now() + JUST_RESPONDED_MS;
+    this.#justRespondedUntil = until;
     this.link.keepProcessAlive(false);
-    inNextBatch(() => {
+    const expire = (): void => {
+      if (this.#justRespondedUntil === until) this.#justRespondedUntil = 0;
+    };
+    inNextTurn(() => {
       deliver();
-      inNextBatch(() => {
-        this.#justRespondedUntil = 0;
-      });
+      // The requests that follow from this response wait one turn for their batch.
+      inNextTurn(() => inNextTurn(expire));
     });
   }
 }
@@ -128,6 +148,8 @@ function readHeaders(headers: Buffer[], requestId: string, response: HttpRespons
     const name = headers[index] as Buffer;
     const value = headers[index + 1] as Buffer;
     if (isNamed(name, ROUTES_HEADER)) response.routesEpoch = Number(value.toString());
+    if (isNamed(name, MARKED_ATTEMPTS_HEADER)) response.acceptsMarks = true;
+    if (isNamed(name, BATCHES_HEADER)) response.acceptsBatches = true;
     // Older nodes and a proxy's own errors echo no ID. Behind a proxy, they can share a connection with newer nodes.
     if (isNamed(name, REQUEST_ID_HEADER) && value.toString().trim().toLowerCase() !== requestId) {
       throw new MisdeliveryError("the response to another request");

@@ -1,5 +1,5 @@
 import { promisify } from "node:util";
-import { inNextBatch } from "./batch.js";
+import { inNextTurn } from "./next-turn.js";
 
 /**
  * Calls `dispatch` with a working `setImmediate`, even if an application's tests have faked it.
@@ -9,7 +9,7 @@ export function despiteFakeTimers(dispatch: () => void): void {
   const installed = globalThis.setImmediate;
   // The fakes of Jest, Vitest and Sinon have a clock, and that of node:test lacks the promise variant.
   const isFake = "clock" in installed || !(promisify.custom in installed);
-  if (isFake) Object.assign(globalThis, { setImmediate: inNextBatch });
+  if (isFake) Object.assign(globalThis, { setImmediate: inNextTurn });
   try {
     dispatch();
   } finally {

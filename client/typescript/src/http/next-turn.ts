@@ -8,13 +8,13 @@ let pending: (() => void)[] = [];
  * Separate callbacks would each run a request's whole promise chain. In one callback, concurrent requests take each
  * step together, which makes better use of the CPU's caches.
  */
-export function inNextBatch(action: () => void): void {
-  // Fake timers replace `setImmediate`, but not this equivalent. One lost callback would block all later batches.
-  if (pending.push(action) === 1) void scheduler.yield().then(runBatch);
+export function inNextTurn(action: () => void): void {
+  // Fake timers replace `setImmediate`, but not this equivalent. One lost callback would block all later actions.
+  if (pending.push(action) === 1) void scheduler.yield().then(runPending);
 }
 
-function runBatch(): void {
-  const batch = pending;
+function runPending(): void {
+  const actions = pending;
   pending = [];
-  for (const action of batch) action();
+  for (const action of actions) action();
 }
