@@ -1,8 +1,9 @@
 """Compares what scripts, transactions and logouts cost a three-node region in two builds, which take turns.
 
-Usage: python3 -m tests.benchmarks.transactions BIN_DIR OLD_BIN_DIR
+Usage: python3 -m tests.benchmarks.transactions BIN_DIR OLD_BIN_DIR [COUNT]
 
-Needs `redis-benchmark`. All clients connect to one node, which owns a third of the keys.
+Needs `redis-benchmark`. All clients connect to one node, which owns a third of the keys. COUNT selects the
+first measurements.
 """
 
 import json
@@ -75,6 +76,7 @@ def compare_in_turn(measure: Callable[[Cluster], float], clusters: list[Cluster]
 MEASUREMENTS: dict[str, Callable[[list[Cluster]], list[float]]] = {
     "`SET`, µs of CPU": partial(compare_in_bursts, 5_000, ("SET", SESSION, "x" * 512, "EX", 3_600)),
     "`GET`, µs of CPU": partial(compare_in_bursts, 20_000, ("GET", SESSION)),
+    "`EXPIRE`, µs of CPU": partial(compare_in_bursts, 10_000, ("EXPIRE", SESSION, 3_600)),
     "Rate limiter's script, µs of CPU": partial(compare_in_bursts, 500, ("EVAL", RATE_LIMIT, 1, "limit:__rand_int__")),
     "`MSET` of two keys, µs of CPU": partial(
         compare_in_bursts, 300, ("MSET", "a:__rand_int__", 1, "b:__rand_int__", 1)
@@ -90,12 +92,12 @@ MEASUREMENTS: dict[str, Callable[[list[Cluster]], list[float]]] = {
 }
 
 
-def main(builds: list[Path]) -> None:
+def main(builds: list[Path], count: int) -> None:
     with ExitStack() as stack:
         directories = [Path(stack.enter_context(tempfile.TemporaryDirectory())) for _ in builds]
         clusters = [stack.enter_context(Cluster(*it, eu=3)).start() for it in zip(builds, directories, strict=True)]
         print("Medians of the rounds: new, old, and their ratio with its range")
-        for name, compare in MEASUREMENTS.items():
+        for name, compare in list(MEASUREMENTS.items())[:count]:
             # The first round only warms up.
             rounds = [compare(clusters) for _ in range(ROUNDS + 1)][1:]
             ratios = [new / old for new, old in rounds]
@@ -105,4 +107,4 @@ def main(builds: list[Path]) -> None:
 
 
 if __name__ == "__main__":
-    main([Path(argument).resolve() for argument in sys.argv[1:3]])
+    main([Path(argument).resolve() for argument in sys.argv[1:3]], int(next(iter(sys.argv[3:]), len(MEASUREMENTS))))

@@ -53,7 +53,7 @@ class Result(NamedTuple):
 
 
 class Load:
-    """The users of one site. `control_port` replaces the nodes with a Redis server."""
+    """The users of one site. `control_port` replaces the nodes with a Redis server, and `command` the generator."""
 
     def __init__(
         self,
@@ -64,6 +64,7 @@ class Load:
         is_pipelined: bool = False,
         value_bytes: int = 300,
         control_port: int = 0,
+        command: Sequence[object] = (),
     ) -> None:
         self.cluster = cluster
         self.protocol = protocol
@@ -76,9 +77,11 @@ class Load:
             "Ports": [control_port] if control_port else [getattr(node, attribute) for node in nodes or cluster.nodes],
             "APIKey": "" if control_port else cluster.api_key,
             "Certificates": str(cluster.certificates),
+            "ClusterID": cluster.data.name,
             "ValueBytes": value_bytes,
         }
-        process = running(build_generator(), json.dumps(target), stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        command = command or [build_generator()]
+        process = running(*command, json.dumps(target), stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         self.process = cluster.enter_context(process)
 
     def run(

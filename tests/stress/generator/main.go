@@ -84,7 +84,7 @@ func (g *generator) client(index int) client {
 
 func (g *generator) choose(operation string) string {
 	switch operation {
-	case "read", "update":
+	case "read", "refresh", "update":
 		return g.sessions[rand.IntN(len(g.sessions))]
 	case "logout":
 		session := g.leaving[0]

@@ -18,6 +18,8 @@ func redisClients(target Target) func(int) client {
 		switch r.operation {
 		case "logout":
 			words[0] = "DEL"
+		case "refresh":
+			words = []string{"EXPIRE", key, strconv.Itoa(lifetimeSeconds(r))}
 		case "anonymous":
 			user = ""
 			fallthrough

@@ -1,0 +1,148 @@
+"""Measures a region's throughput with 3, 6 and 12 nodes that have equal CPU quotas, and checks `sojourn size` against it.
+
+Usage: python3 -m tests.benchmarks.scaling BIN_DIR [PICTURE.svg]
+
+Needs root, and `sojourn-site-load` in BIN_DIR. The quotas are small, so that all nodes and their clients fit on two
+cores. The nodes' clocks are slowed down to match, or heartbeats would use half of a quota. Throughput is the number of
+requests per CPU second of the busiest node.
+"""
+
+import json
+import shutil
+import sys
+import tempfile
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, redirect_stdout
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.benchmarks.slow_clock import SlowClock
+from tests.benchmarks.usage import cpu_us
+from tests.stress.limits import cpu_quota
+from tests.stress.load import Load
+from tests.support import tools
+from tests.support.cluster import Cluster
+from tests.support.node_package import install_package
+from tests.support.processes import run
+
+NODE_COUNTS = (3, 6, 12)
+SLOWDOWN = 12
+WORKERS_PER_NODE = 128
+USERS = 8_000
+TURNS = 5
+TURN_SECONDS = 4
+NATIVE_MIX = {"read": 78, "update": 16, "login": 4, "logout": 2}
+REDIS_MIX = {"read": 50, "refresh": 38, "update": 8, "login": 3, "logout": 1}
+# A node on a machine with one core has one worker thread. Former replicas must not keep their partitions.
+LAUNCHER = ["env", "TOKIO_WORKER_THREADS=1"]
+# Each turn must be followed by a checkpoint.
+CONFIG = "replication.release_after_ms = 1000\nengine.checkpoint_interval_ms = 500"
+
+
+class Client(NamedTuple):
+    protocol: str
+    mix: Mapping[str, int]
+    command: Sequence[object] = ()
+    # Whether its timers affect its batches, so that it needs the nodes' clock.
+    uses_timers: bool = False
+
+
+class Result(NamedTuple):
+    requests_per_s: float
+    # The CPU time of all nodes.
+    cpu_us_per_request: float
+
+
+def list_clients(binaries: Path, directory: Path) -> dict[str, Client]:
+    application = directory / "application"
+    application.mkdir()
+    script = shutil.copy(Path(__file__).with_name("site_load.mjs"), install_package(application))
+    return {
+        "Node.js package": Client("http", NATIVE_MIX, ["node", script], uses_timers=True),
+        "Rust client": Client("grpc", NATIVE_MIX, [binaries / "sojourn-site-load"]),
+        "Redis clients": Client("redis", REDIS_MIX),
+    }
+
+
+def start_loads(
+    stack: ExitStack,
+    binaries: Path,
+    directory: Path,
+    node_count: int,
+    clients: Mapping[str, Client],
+    users: int = USERS,
+) -> dict[str, Load]:
+    """Starts a region in which each node behaves like a machine with one core, and logs in each client's users."""
+    clock = SlowClock(directory / f"{node_count}.clock")
+    cluster = stack.enter_context(Cluster(binaries, directory / str(node_count), eu=node_count))
+    for node in cluster.nodes:
+        node.launcher = [*clock.launcher, *LAUNCHER]
+    cluster.start(CONFIG)
+    loads = {
+        name: Load(cluster, it.protocol, command=[*clock.launcher, *it.command] if it.uses_timers else it.command)
+        for name, it in clients.items()
+    }
+    for load in loads.values():
+        load.log_in(users, workers=WORKERS_PER_NODE * 3)
+    clock.slow_down(SLOWDOWN)
+    for node in cluster.nodes:
+        stack.enter_context(cpu_quota(node.process.pid, 1 / SLOWDOWN))
+    return loads
+
+
+def measure(loads: Sequence[Load], mix: Mapping[str, int], turns: int = TURNS) -> list[Result]:
+    """Short turns expose all regions to the same machine noise. The time between turns counts too."""
+
+    def run_turn(load: Load) -> int:
+        result = load.run(TURN_SECONDS, workers=WORKERS_PER_NODE * len(load.cluster.nodes), mix=mix)
+        return result.outcomes.total() - sum(result.failures().values())
+
+    def read_cpu_us() -> list[list[float]]:
+        return [[cpu_us([node.process.pid]) for node in load.cluster.nodes] for load in loads]
+
+    # The first turn opens the connections.
+    for load in loads:
+        run_turn(load)
+    before = read_cpu_us()
+    served = [sum(counts) for counts in zip(*([run_turn(load) for load in loads] for _ in range(turns)), strict=True)]
+    results = []
+    for count, starts, ends in zip(served, before, read_cpu_us(), strict=True):
+        used = [end - start for start, end in zip(starts, ends, strict=True)]
+        results.append(Result(count / max(used) * 1e6, sum(used) / count))
+    return results
+
+
+def predict_cpu_us(binaries: Path, client: Client, node_count: int) -> float:
+    """A million requests per second take as many cores as one request takes microseconds."""
+    rate = {name: weight * 1_000_000 // sum(client.mix.values()) for name, weight in client.mix.items()}
+    options = ["--sessions", USERS, "--regions", 1, "--nodes", node_count, "--cores", 1, "--protocol", client.protocol]
+    options += ["--reads", rate["read"], "--writes", rate["update"], "--refreshes", rate.get("refresh", 0)]
+    options += ["--logins", rate["login"], "--logouts", rate["logout"]]
+    estimate = json.loads(run(binaries / "sojourn", "size", *options, "--json"))
+    return float(estimate["cpu_if_one_is_lost"] * (node_count - 1))
+
+
+def main(binaries: Path, directory: Path, picture: str | None) -> None:
+    clients = list_clients(binaries, directory)
+    # The load generator's progress is not part of the result.
+    with redirect_stdout(sys.stderr), ExitStack() as stack:
+        regions = [start_loads(stack, binaries, directory, count, clients) for count in NODE_COUNTS]
+        results = {name: measure([loads[name] for loads in regions], it.mix) for name, it in clients.items()}
+    print("| Client | 3 nodes | 6 nodes | 12 nodes | 6 / 3 | 12 / 6 |")
+    curves = {
+        name: list(zip(NODE_COUNTS, (it.requests_per_s for it in results[name]), strict=True)) for name in clients
+    }
+    for name, ((_, three), (_, six), (_, twelve)) in curves.items():
+        print(f"| {name} | {three:,.0f} | {six:,.0f} | {twelve:,.0f} | {six / three:.2f} | {twelve / six:.2f} |")
+    print("\n| CPU per request, measured / estimated | 3 nodes | 6 nodes | 12 nodes |")
+    for name, client in clients.items():
+        estimates = (predict_cpu_us(binaries, client, count) for count in NODE_COUNTS)
+        cells = (f"{it.cpu_us_per_request:.0f} / {us:.0f} µs" for it, us in zip(results[name], estimates, strict=True))
+        print("", name, *cells, "", sep=" | ")
+    if picture:
+        run(tools.venv("matplotlib==3.10.1"), Path(__file__).with_name("plot_scaling.py"), json.dumps(curves), picture)
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as scratch:
+        main(Path(sys.argv[1]).resolve(), Path(scratch), next(iter(sys.argv[2:]), None))
