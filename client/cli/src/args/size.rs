@@ -9,7 +9,7 @@ use sojourn_files::quantity::{parse_bytes, parse_count};
 Examples:
   sojourn size --sessions 2M --reads 20k --writes 4k
   sojourn size --sessions 500k --session-bytes 2KiB --regions 2 --cores 2 --memory 4GiB
-  sojourn size --sessions 2M --protocol redis --reads 5k --writes 5k --tombstones 90M
+  sojourn size --sessions 2M --protocol redis --reads 5k --writes 1k --refreshes 4k --logins 50 --logouts 5
 
 See docs/deploy/sizing.md for the measurements and assumptions behind the estimate.")]
 pub(crate) struct SizeArgs {
@@ -19,9 +19,15 @@ pub(crate) struct SizeArgs {
     /// Average session size, counting all attribute names and values.
     #[arg(long, value_name = "SIZE", default_value = "512", value_parser = parse_bytes)]
     pub(crate) session_bytes: u64,
-    /// Number of ended sessions that are still stored; for Redis, the keys that are deleted or expire in 90 days.
-    #[arg(long, value_name = "COUNT", default_value = "0", value_parser = parse_count)]
-    pub(crate) tombstones: u64,
+    /// Number of those sessions that have a logged-in user [default: all].
+    #[arg(long, value_name = "COUNT", value_parser = parse_count)]
+    pub(crate) users: Option<u64>,
+    /// The namespace has a session limit, so that every node stores every user's session list.
+    #[arg(long)]
+    pub(crate) session_limit: bool,
+    /// Number of records that ended sessions leave behind [default: derived from --logins and --logouts].
+    #[arg(long, value_name = "COUNT", value_parser = parse_count)]
+    pub(crate) tombstones: Option<u64>,
     /// Protocol that the applications use.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) protocol: ClientProtocol,
@@ -31,6 +37,15 @@ pub(crate) struct SizeArgs {
     /// Peak writes per second in each region [default: reads / 10, or as many as reads for Redis].
     #[arg(long, value_name = "RATE", value_parser = parse_count)]
     pub(crate) writes: Option<u64>,
+    /// Peak `EXPIRE` commands per second in each region that only extend a session's TTL.
+    #[arg(long, value_name = "RATE", default_value = "0", value_parser = parse_count)]
+    pub(crate) refreshes: u64,
+    /// Peak logins per second in each region.
+    #[arg(long, value_name = "RATE", default_value = "0", value_parser = parse_count)]
+    pub(crate) logins: u64,
+    /// Peak logouts per second in each region.
+    #[arg(long, value_name = "RATE", default_value = "0", value_parser = parse_count)]
+    pub(crate) logouts: u64,
     /// Average size of the data that one write changes [default: 20, or the session size for Redis].
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     pub(crate) write_bytes: Option<u64>,
@@ -43,6 +58,9 @@ pub(crate) struct SizeArgs {
     /// Memory per machine.
     #[arg(long, value_name = "SIZE", default_value = "16GiB", value_parser = parse_bytes)]
     pub(crate) memory: u64,
+    /// Estimate the load on this many nodes per region [default: the fewest that suffice].
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(3..=1_000))]
+    pub(crate) nodes: Option<u16>,
 }
 
 /// The protocols whose request costs are measured.
@@ -51,6 +69,8 @@ pub(crate) enum ClientProtocol {
     /// gRPC with the Rust client.
     #[default]
     Grpc,
+    /// HTTP with the Node.js or Python package.
+    Http,
     /// The Redis protocol, without TLS or pipelining.
     Redis,
 }

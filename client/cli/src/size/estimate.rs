@@ -2,8 +2,9 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use super::unit_costs::{
-    RequestCosts, SESSION_DISK_OVERHEAD_BYTES, SESSION_MEMORY_OVERHEAD_BYTES, TOMBSTONE_DISK_BYTES,
-    TOMBSTONE_MEMORY_BYTES, WAN_OVERHEAD_BYTES_PER_WRITE,
+    LIST_MEMORY_BYTES, REMOTE_WRITE_US, RequestCosts, SESSION_DISK_OVERHEAD_BYTES,
+    SESSION_MEMORY_OVERHEAD_BYTES, TOMBSTONE_DISK_BYTES, TOMBSTONE_MEMORY_BYTES,
+    WAN_OVERHEAD_BYTES_PER_WRITE,
 };
 
 /// The default number of replicas of each partition in a region.
@@ -30,14 +31,24 @@ const NODES_PER_REGION_MAX: u64 = 1_000;
 pub(super) struct ExpectedWorkload {
     pub(super) session_count: u64,
     pub(super) bytes_per_session: u64,
+    /// The number of sessions that have a user.
+    pub(super) user_count: u64,
+    pub(super) has_session_limit: bool,
     pub(super) tombstone_count: u64,
     pub(super) request_costs: RequestCosts,
-    /// Reads per second in each region.
-    pub(super) reads_per_s: u64,
-    /// Writes per second in each region.
-    pub(super) writes_per_s: u64,
+    pub(super) rates: RequestRates,
     pub(super) changed_bytes_per_write: u64,
     pub(super) region_count: u64,
+}
+
+/// The requests per second in each region.
+#[derive(Default)]
+pub(super) struct RequestRates {
+    pub(super) reads: u64,
+    pub(super) refreshes: u64,
+    pub(super) writes: u64,
+    pub(super) logins: u64,
+    pub(super) logouts: u64,
 }
 
 /// The hardware of one node.
@@ -78,39 +89,74 @@ pub(super) fn estimate_smallest_cluster(
         .find(fits)
 }
 
-fn estimate_for_node_count(
+pub(super) fn estimate_for_node_count(
     nodes_per_region: u64,
     workload: &ExpectedWorkload,
     machine: &MachineSpec,
 ) -> SizingEstimate {
-    // All regions have the same write rate, and a region's replicas apply every region's writes.
-    let costs = &workload.request_costs;
-    let write_us = costs.local_write_us + (workload.region_count - 1) as f64 * costs.remote_write_us;
-    let cpu_us = workload.reads_per_s as f64 * costs.read_us + workload.writes_per_s as f64 * write_us;
-    let bytes_per_node = |count: u64, bytes_each: u64| {
-        let region_bytes =
-            (u128::from(count) * u128::from(bytes_each)).saturating_mul(REPLICAS_PER_REGION.into());
+    let bytes_per_node = |count: u64, bytes_each: u64, copies: u64| {
+        let region_bytes = (u128::from(count) * u128::from(bytes_each)).saturating_mul(copies.into());
         u64::try_from(region_bytes.div_ceil(nodes_per_region.into())).unwrap_or(u64::MAX)
     };
-    let session_bytes_per_node = |overhead_bytes: u64| {
-        bytes_per_node(workload.session_count, workload.bytes_per_session.saturating_add(overhead_bytes))
+    let session_bytes = |overhead_bytes: u64| {
+        let bytes_each = workload.bytes_per_session.saturating_add(overhead_bytes);
+        bytes_per_node(workload.session_count, bytes_each, REPLICAS_PER_REGION)
     };
-    let wan = workload
-        .writes_per_s
-        .saturating_mul(workload.changed_bytes_per_write.saturating_add(WAN_OVERHEAD_BYTES_PER_WRITE));
+    let tombstone_bytes =
+        |bytes_each| bytes_per_node(workload.tombstone_count, bytes_each, REPLICAS_PER_REGION);
+    let list_bytes = |copies| bytes_per_node(workload.user_count, LIST_MEMORY_BYTES, copies);
+    // The disk cost of a session includes a list with the usual number of copies.
+    let extra_list_copies =
+        if workload.has_session_limit { nodes_per_region - REPLICAS_PER_REGION } else { 0 };
+    let RequestRates { refreshes, writes, logins, logouts, .. } = workload.rates;
+    let traffic =
+        |rate: u64, bytes: u64| rate.saturating_mul(bytes.saturating_add(WAN_OVERHEAD_BYTES_PER_WRITE));
+    let wan_bytes = [
+        traffic(writes, workload.changed_bytes_per_write),
+        traffic(logins, workload.bytes_per_session.saturating_add(LIST_MEMORY_BYTES)),
+        traffic(logouts, LIST_MEMORY_BYTES),
+        traffic(refreshes, 0),
+    ];
     SizingEstimate {
         nodes_per_region,
-        cpu_utilization_with_one_node_down: cpu_us
-            / 1e6
+        cpu_utilization_with_one_node_down: region_cores(nodes_per_region, workload)
             / ((nodes_per_region - 1) * machine.cpu_cores) as f64,
-        cache_bytes_per_node: session_bytes_per_node(SESSION_MEMORY_OVERHEAD_BYTES),
-        tombstone_memory_bytes_per_node: bytes_per_node(workload.tombstone_count, TOMBSTONE_MEMORY_BYTES),
-        disk_bytes_per_node: session_bytes_per_node(SESSION_DISK_OVERHEAD_BYTES)
-            .saturating_add(bytes_per_node(workload.tombstone_count, TOMBSTONE_DISK_BYTES))
+        cache_bytes_per_node: session_bytes(SESSION_MEMORY_OVERHEAD_BYTES)
+            .saturating_add(list_bytes(REPLICAS_PER_REGION + extra_list_copies)),
+        tombstone_memory_bytes_per_node: tombstone_bytes(TOMBSTONE_MEMORY_BYTES),
+        disk_bytes_per_node: session_bytes(SESSION_DISK_OVERHEAD_BYTES)
+            .saturating_add(tombstone_bytes(TOMBSTONE_DISK_BYTES))
+            .saturating_add(list_bytes(extra_list_copies))
             .saturating_mul(DATA_COPIES_ON_DISK)
             .saturating_add(REPLICATION_LOG_DISK_BYTES),
-        wan_bytes_per_s: wan.saturating_mul(workload.region_count - 1),
+        wan_bytes_per_s: wan_bytes
+            .into_iter()
+            .fold(0, u64::saturating_add)
+            .saturating_mul(workload.region_count - 1),
     }
+}
+
+/// Returns the CPU that all nodes of one region use together.
+fn region_cores(node_count: u64, workload: &ExpectedWorkload) -> f64 {
+    let costs = &workload.request_costs;
+    let RequestRates { reads, refreshes, writes, logins, logouts } = workload.rates;
+    let [reads, refreshes, writes, logins, logouts] =
+        [reads, refreshes, writes, logins, logouts].map(|it| it as f64);
+    let share_of_other_nodes = 1.0 - REPLICAS_PER_REGION as f64 / node_count as f64;
+    let overhead_us = (reads + refreshes + writes + logins + logouts)
+        * (costs.mixing_us + share_of_other_nodes * costs.spreading_us);
+    let local_us = reads * costs.read_us
+        + refreshes * costs.refresh_us
+        + writes * costs.write_us
+        + logins * costs.login_us
+        + logouts * costs.logout_us;
+    // All regions have the same rates, and a region's replicas apply every region's writes. Lists are records too.
+    let list_writes = logins + logouts;
+    let remote_writes = (workload.region_count - 1) as f64 * (refreshes + writes + 2.0 * list_writes);
+    let extra_list_replicas = if workload.has_session_limit { node_count - REPLICAS_PER_REGION } else { 0 };
+    let extra_list_writes =
+        list_writes * (workload.region_count * extra_list_replicas) as f64 / REPLICAS_PER_REGION as f64;
+    (local_us + overhead_us + (remote_writes + extra_list_writes) * REMOTE_WRITE_US) / 1e6
 }
 
 #[cfg(test)]
@@ -120,14 +166,15 @@ mod tests {
 
     const MACHINE: MachineSpec = MachineSpec { cpu_cores: 4, memory_bytes: 16 << 30 };
 
-    fn three_region_workload(session_count: u64, reads_per_s: u64, writes_per_s: u64) -> ExpectedWorkload {
+    fn three_region_workload(session_count: u64, reads: u64, writes: u64) -> ExpectedWorkload {
         ExpectedWorkload {
             session_count,
             bytes_per_session: 512,
+            user_count: session_count,
+            has_session_limit: false,
             tombstone_count: 0,
             request_costs: GRPC_COSTS,
-            reads_per_s,
-            writes_per_s,
+            rates: RequestRates { reads, writes, ..RequestRates::default() },
             changed_bytes_per_write: 20,
             region_count: 3,
         }
@@ -183,11 +230,25 @@ mod tests {
     }
 
     #[test]
-    fn redis_writes_need_more_nodes_than_grpc_writes() {
-        let node_counts = [GRPC_COSTS, REDIS_COSTS].map(|request_costs| {
-            let workload = ExpectedWorkload { request_costs, ..three_region_workload(100_000, 0, 20_000) };
-            estimate_smallest_cluster(&workload, &MACHINE).unwrap().nodes_per_region
+    fn forwarding_makes_redis_scale_less_than_routing() {
+        let growth = [GRPC_COSTS, REDIS_COSTS].map(|request_costs| {
+            let workload =
+                ExpectedWorkload { request_costs, ..three_region_workload(100_000, 20_000, 2_000) };
+            region_cores(12, &workload) / region_cores(3, &workload)
         });
-        assert_eq!(node_counts, [3, 4]);
+        assert!(1.0 <= growth[0] && growth[0] < growth[1], "{growth:?}");
+    }
+
+    #[test]
+    fn session_limit_puts_every_list_on_every_node() {
+        let estimate = |has_session_limit| {
+            let rates = RequestRates { logins: 1_000, ..RequestRates::default() };
+            let workload =
+                ExpectedWorkload { has_session_limit, rates, ..three_region_workload(1_200, 0, 0) };
+            estimate_for_node_count(12, &workload, &MACHINE)
+        };
+        let [without, with] = [false, true].map(estimate);
+        assert_eq!(with.cache_bytes_per_node - without.cache_bytes_per_node, 900 * LIST_MEMORY_BYTES);
+        assert!(with.cpu_utilization_with_one_node_down > without.cpu_utilization_with_one_node_down);
     }
 }

@@ -8,9 +8,10 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table, format_byte_size};
 
 use self::estimate::{
-    ExpectedWorkload, MachineSpec, REPLICAS_PER_REGION, SizingEstimate, estimate_smallest_cluster,
+    ExpectedWorkload, MachineSpec, REPLICAS_PER_REGION, RequestRates, SizingEstimate,
+    estimate_for_node_count, estimate_smallest_cluster,
 };
-use self::unit_costs::{GRPC_COSTS, REDIS_COSTS};
+use self::unit_costs::{GRPC_COSTS, HTTP_COSTS, REDIS_COSTS};
 use super::args::{ClientProtocol, SizeArgs};
 
 /// The assumed time between two reads of a session, in seconds, if `--reads` is not given.
@@ -22,6 +23,13 @@ const READS_PER_WRITE_DEFAULT: u64 = 10;
 /// The assumed size of the data that a gRPC write changes, if `--write-bytes` is not given.
 const WRITE_BYTES_DEFAULT: u64 = 20;
 
+/// The number of seconds at the peak rate that make up a day's logins or logouts.
+const PEAK_SECONDS_PER_DAY: u64 = 12 * 3_600;
+
+/// An expired session stays for a day, and its list for seven days after the next daily scan.
+const RECORD_DAYS_PER_LOGIN: u64 = 9;
+const RECORD_DAYS_PER_REDIS_LOGOUT: u64 = 90;
+
 /// Prints how many nodes each region needs for a workload, and their estimated resource usage.
 pub(crate) fn run(args: &SizeArgs, output: &Output) -> Result<(), CliError> {
     let region_count = u64::from(args.regions);
@@ -29,21 +37,33 @@ pub(crate) fn run(args: &SizeArgs, output: &Output) -> Result<(), CliError> {
         args.reads.unwrap_or((args.sessions / region_count).div_ceil(SECONDS_BETWEEN_SESSION_READS_DEFAULT));
     let (request_costs, reads_per_write, write_bytes) = match args.protocol {
         ClientProtocol::Grpc => (GRPC_COSTS, READS_PER_WRITE_DEFAULT, WRITE_BYTES_DEFAULT),
+        ClientProtocol::Http => (HTTP_COSTS, READS_PER_WRITE_DEFAULT, WRITE_BYTES_DEFAULT),
         // Redis session libraries extend the TTL or save the whole session after every read.
         ClientProtocol::Redis => (REDIS_COSTS, 1, args.session_bytes),
     };
     let workload = ExpectedWorkload {
         session_count: args.sessions,
         bytes_per_session: args.session_bytes,
-        tombstone_count: args.tombstones,
+        user_count: args.users.unwrap_or(args.sessions).min(args.sessions),
+        has_session_limit: args.session_limit,
+        tombstone_count: args.tombstones.unwrap_or_else(|| estimate_tombstone_count(args)),
         request_costs,
-        reads_per_s,
-        writes_per_s: args.writes.unwrap_or(reads_per_s.div_ceil(reads_per_write)),
+        rates: RequestRates {
+            reads: reads_per_s,
+            refreshes: args.refreshes,
+            writes: args.writes.unwrap_or(reads_per_s.div_ceil(reads_per_write)),
+            logins: args.logins,
+            logouts: args.logouts,
+        },
         changed_bytes_per_write: args.write_bytes.unwrap_or(write_bytes),
         region_count,
     };
     let machine = MachineSpec { cpu_cores: args.cores.into(), memory_bytes: args.memory };
-    let estimate = estimate_smallest_cluster(&workload, &machine).ok_or_else(|| {
+    let estimate = match args.nodes {
+        Some(nodes) => Some(estimate_for_node_count(nodes.into(), &workload, &machine)),
+        None => estimate_smallest_cluster(&workload, &machine),
+    };
+    let estimate = estimate.ok_or_else(|| {
         CliError::Other(
             "this workload needs more than 1,000 such machines per region; choose larger machines".to_owned(),
         )
@@ -68,6 +88,17 @@ pub(crate) fn run(args: &SizeArgs, output: &Output) -> Result<(), CliError> {
     Ok(())
 }
 
+fn estimate_tombstone_count(args: &SizeArgs) -> u64 {
+    // A native session's tombstone goes at its absolute deadline, which is usually within a day.
+    let days_per_logout =
+        if matches!(args.protocol, ClientProtocol::Redis) { RECORD_DAYS_PER_REDIS_LOGOUT } else { 0 };
+    let record_days_per_s = args
+        .logins
+        .saturating_mul(RECORD_DAYS_PER_LOGIN)
+        .saturating_add(args.logouts.saturating_mul(days_per_logout));
+    record_days_per_s.saturating_mul(PEAK_SECONDS_PER_DAY * u64::from(args.regions))
+}
+
 fn build_estimate_table(
     estimate: &SizingEstimate,
     workload: &ExpectedWorkload,
@@ -78,7 +109,7 @@ fn build_estimate_table(
     table.add_row(["nodes".to_owned(), estimate.nodes_per_region.to_string(), machines]);
     let cpu_note = format!(
         "at {} reads and {} writes per second, with one node down",
-        workload.reads_per_s, workload.writes_per_s
+        workload.rates.reads, workload.rates.writes
     );
     table.add_row([
         "CPU per node".to_owned(),

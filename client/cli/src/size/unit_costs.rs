@@ -3,28 +3,51 @@
 /// The CPU time of one request, summed over the nodes of a region with three replicas, in microseconds.
 pub(super) struct RequestCosts {
     pub(super) read_us: f64,
-    /// The cost in the region that accepts the write.
-    pub(super) local_write_us: f64,
-    /// The cost in each other region.
-    pub(super) remote_write_us: f64,
+    pub(super) refresh_us: f64,
+    pub(super) write_us: f64,
+    pub(super) login_us: f64,
+    pub(super) logout_us: f64,
+    /// What a request costs more among other kinds, with which it shares no batch.
+    pub(super) mixing_us: f64,
+    /// What a request costs more in a very large region, because it is forwarded or shares fewer messages.
+    pub(super) spreading_us: f64,
 }
 
-const GRPC_WRITE_US: f64 = 14.7;
-const GRPC_WRITE_US_PER_REPLICA: f64 = 23.6;
-
+pub(super) const HTTP_COSTS: RequestCosts = RequestCosts {
+    read_us: 29.0,
+    refresh_us: 29.0,
+    write_us: 98.0,
+    login_us: 169.0,
+    logout_us: 149.0,
+    mixing_us: 12.0,
+    spreading_us: 17.0,
+};
 pub(super) const GRPC_COSTS: RequestCosts = RequestCosts {
-    read_us: 12.1,
-    local_write_us: GRPC_WRITE_US + 2.0 * GRPC_WRITE_US_PER_REPLICA,
-    remote_write_us: 3.0 * GRPC_WRITE_US_PER_REPLICA,
+    read_us: 17.0,
+    refresh_us: 17.0,
+    write_us: 31.0,
+    login_us: 121.0,
+    logout_us: 81.0,
+    mixing_us: 1.0,
+    spreading_us: 4.0,
+};
+pub(super) const REDIS_COSTS: RequestCosts = RequestCosts {
+    read_us: 20.0,
+    refresh_us: 43.0,
+    write_us: 109.0,
+    login_us: 144.0,
+    logout_us: 136.0,
+    mixing_us: 0.0,
+    spreading_us: 45.0,
 };
 
-/// Other regions receive writes in batches, so a pipelined `SET` stands in for their cost.
-pub(super) const REDIS_COSTS: RequestCosts =
-    RequestCosts { read_us: 24.0, local_write_us: 185.0, remote_write_us: 75.6 };
+/// The cost of a write in each other region. It arrives in a batch, so a pipelined `SET` stands in for it.
+pub(super) const REMOTE_WRITE_US: f64 = 75.6;
 
-/// The cache memory that one logged-in session uses in addition to its attribute names and values, in bytes.
-/// It includes the per-user record that lists the login.
-pub(super) const SESSION_MEMORY_OVERHEAD_BYTES: u64 = 412;
+/// The cache memory that one session uses in addition to its attribute names and values, in bytes.
+pub(super) const SESSION_MEMORY_OVERHEAD_BYTES: u64 = 190;
+/// The cache memory that a login adds, mostly for the record that lists it.
+pub(super) const LIST_MEMORY_BYTES: u64 = 222;
 
 /// The disk space used by a session, excluding attribute names and values.
 pub(super) const SESSION_DISK_OVERHEAD_BYTES: u64 = 286;
@@ -45,16 +68,16 @@ mod tests {
     fn unit_costs_are_the_published_results() {
         let page = sojourn_docs::Page::read("docs/reference/benchmarks.md").unwrap();
         for (section, row, cost) in [
-            ("Compared with replicated Valkey", "`GET`, CPU", REDIS_COSTS.read_us),
-            ("Compared with replicated Valkey", "`SET`, CPU", REDIS_COSTS.local_write_us),
-            ("Compared with replicated Valkey", "Pipelined `SET`, CPU", REDIS_COSTS.remote_write_us),
-            ("gRPC requests", "Read, Rust client", GRPC_COSTS.read_us),
-            ("gRPC requests", "`BUFFERED` write, Rust client", GRPC_WRITE_US),
-            ("gRPC requests", "The same write, on each additional replica", GRPC_WRITE_US_PER_REPLICA),
+            ("Compared with replicated Valkey", "Pipelined `SET`, CPU", REMOTE_WRITE_US),
+            (
+                "Memory and disk",
+                "The session's cache entry alone",
+                (SESSION_MEMORY_OVERHEAD_BYTES + 512) as f64,
+            ),
             (
                 "Memory and disk",
                 "The session's cache entry and",
-                (SESSION_MEMORY_OVERHEAD_BYTES + 512) as f64,
+                (SESSION_MEMORY_OVERHEAD_BYTES + LIST_MEMORY_BYTES + 512) as f64,
             ),
             ("Memory and disk", "Disk", (SESSION_DISK_OVERHEAD_BYTES + 512) as f64),
             ("Data volume", "Memory per tombstone", TOMBSTONE_MEMORY_BYTES as f64),
@@ -65,6 +88,20 @@ mod tests {
                 page.table_rows(section).into_iter().find(|cells| cells[0].starts_with(row)).expect(row);
             let published = cells[1].split(' ').next().unwrap().replace(',', "");
             assert_eq!(published.parse(), Ok(cost), "{section}: {row}");
+        }
+        let rows = page.table_rows("Cost of each request");
+        for (client, costs) in [("Node.js", HTTP_COSTS), ("Rust", GRPC_COSTS), ("Redis", REDIS_COSTS)] {
+            let cells = rows.iter().find(|cells| cells[0].starts_with(client)).expect(client);
+            let RequestCosts { read_us, refresh_us, write_us, login_us, logout_us, mixing_us, spreading_us } =
+                costs;
+            // A native read also refreshes its session.
+            let parse = |cell: &str| cell.trim_end_matches(" µs").replace(',', "").parse().unwrap_or(read_us);
+            let published: Vec<f64> = cells[1..].iter().map(|cell| parse(cell)).collect();
+            assert_eq!(
+                published,
+                [read_us, refresh_us, write_us, login_us, logout_us, mixing_us, spreading_us],
+                "{client}"
+            );
         }
     }
 }
