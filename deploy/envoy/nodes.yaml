@@ -33,7 +33,7 @@ static_resources:
       address: {socket_address: {address: 0.0.0.0, port_value: 7301}}
       filter_chains:
         - filters:
-            # Use the TCP proxy. The client packages fail over safely only if `100 Continue` comes from the node itself.
+            # Use the TCP proxy. The client packages fail over safely only if a connection leads to one node.
             - name: envoy.filters.network.tcp_proxy
               typed_config:
                 "@type": type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
