@@ -4,16 +4,11 @@ import struct
 import time
 from pathlib import Path
 
-from tests.support import tools
-from tests.support.processes import run
+from tests.support.shim import preload_command
 
 SOURCE = Path(__file__).with_suffix(".c")
 # `struct slowdown`.
 FIELDS = struct.Struct("3q")
-
-
-def _compile(directory: Path) -> None:
-    run("cc", "-O2", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o", directory / "slow.so", SOURCE, "-ldl")
 
 
 class SlowClock:
@@ -22,8 +17,7 @@ class SlowClock:
     def __init__(self, file: Path) -> None:
         self.file = file
         file.write_bytes(FIELDS.pack(0, 0, 1))
-        library = tools.cached("slow-clock", SOURCE.read_text(), _compile) / "slow.so"
-        self.launcher = ["env", f"LD_PRELOAD={library}", f"SLOW_CLOCK={file}"]
+        self.launcher = [*preload_command(SOURCE), f"SLOW_CLOCK={file}"]
 
     def slow_down(self, factor: int) -> None:
         """Call this only once, or the clocks would jump."""

@@ -23,8 +23,13 @@ class Disk(IntEnum):
     FROZEN = 6
 
 
-def _compile(directory: Path) -> None:
-    run("cc", "-O2", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o", directory / "shim.so", SOURCE, "-ldl")
+def preload_command(source: Path) -> list[str]:
+    """Compiles a C library. Returns an `env` command that preloads it, to which further variables can be appended."""
+
+    def build(directory: Path) -> None:
+        run("cc", "-O2", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o", directory / "shim.so", source, "-ldl")
+
+    return ["env", f"LD_PRELOAD={tools.cached('shim', source.read_text(), build) / 'shim.so'}"]
 
 
 class Shim:
@@ -33,8 +38,7 @@ class Shim:
     def __init__(self, file: Path) -> None:
         self.file = file
         file.write_bytes(bytes(6 * FIELD.size))
-        library = tools.cached("shim", SOURCE.read_text(), _compile) / "shim.so"
-        self.launcher = ["env", f"LD_PRELOAD={library}", f"SHIM_FAULTS={file}"]
+        self.launcher = [*preload_command(SOURCE), f"SHIM_FAULTS={file}"]
 
     def set_clock_offset(self, seconds: float) -> None:
         self._set_field(0, round(seconds * 1e9))
