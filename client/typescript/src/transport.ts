@@ -26,7 +26,7 @@ export interface Request {
   effect: Effect;
   /** Builds the message. Both arguments are in base64. An attempt may go without the causal token. */
   message: (causalToken: string | undefined, idempotencyKeyPrefix?: string) => object;
-  /** Whether the idempotency key may tell the first attempt from retries, which saves the nodes their coordination. */
+  /** Whether the idempotency key may mark the first attempt, which saves the nodes their coordination. */
   marksAttempts?: boolean;
   placement?: Placement;
   causalToken?: string;

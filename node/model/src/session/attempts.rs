@@ -1,4 +1,4 @@
-//! Tells from a record whether an earlier attempt of an overwrite may have reached it.
+//! Determines from a record whether an earlier attempt of an overwrite may have reached it.
 //!
 //! A client that marks its attempts lets the first one skip the coordination with other replicas. The causal token of
 //! its read shows which writes preceded all attempts.

@@ -1,4 +1,4 @@
-//! Tells the engine when the markers of Redis logouts are no longer needed.
+//! Reports to the engine when the markers of Redis logouts are no longer needed.
 //!
 //! A marker ends the keys to which its session was concurrently renamed. A scan that begins while all replicas have
 //! each other's writes gives those keys their own tombstones. Each node scans only some partitions, so all must report.

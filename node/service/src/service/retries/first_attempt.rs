@@ -2,7 +2,7 @@
 //!
 //! The first attempt needs a lease, and attributes that nobody has written since the client's read. A node that has
 //! missed a retry therefore either has no lease, or has caught up and sees the retry's write. A retry waits until each
-//! replica has responded or lost its lease. If one cannot tell what it did, the record must.
+//! replica has responded or lost its lease. If one cannot report what it did, the record decides.
 
 use bytes::Bytes;
 use sojourn_model::command::Changes;
@@ -18,7 +18,7 @@ use super::table::AppliedWrite;
 use super::verdict::{Report, Verdict};
 use crate::coordinator::{CausalToken, RequestedSession, UpdateSessionRequest};
 
-/// An update of attributes whose idempotency key tells the first attempt from retries.
+/// An update of attributes whose idempotency key distinguishes the first attempt from retries.
 pub(super) struct MarkedOverwrite {
     is_retry: bool,
     changes: Changes,
