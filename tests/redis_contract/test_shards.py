@@ -78,6 +78,26 @@ def test_concurrent_writes_are_atomic_while_the_tree_grows_and_empties(cluster):
         assert client.pipeline([["EXISTS", "contended"], ["KEYS", "contended"]]) == [0, []]
 
 
+def test_range_reads_see_a_write_to_many_shards_whole_or_not_at_all(cluster):
+    def write(rounds):
+        with cluster.nodes[0].connect() as client:
+            for score in [1, 2] * rounds:
+                client("ZADD", "flipped", *scored(range(300), score))
+
+    def count_until_done(node):
+        counts = set()
+        with node.connect() as client:
+            while not writer.done():
+                counts.add(client("ZCOUNT", "flipped", 1, 1))
+        return counts
+
+    write(1)
+    with ThreadPoolExecutor(5) as pool:
+        writer = pool.submit(write, 50)
+        assert set().union(*pool.map(count_until_done, cluster.nodes[:2] * 2)) == {0, 300}
+        writer.result()
+
+
 def test_watch_covers_the_shards(cluster):
     with cluster.nodes[0].connect() as client:
         client("ZADD", "watched", *scored(range(300), 1))

@@ -4,7 +4,6 @@
 //! instead finds its shards in snapshots. A write to one member then involves only that member's shard.
 
 use bytes::Bytes;
-use futures::future::try_join_all;
 use sojourn_service::internal::KeySnapshot;
 use sojourn_service::service::RequestPermit;
 use sojourn_service::service::keys::{
@@ -81,10 +80,8 @@ impl<'a> ShardedCommand<'a> {
                 self.script_slot = Some(server.script_limiter.acquire_permit(self.client.user_name()).await?);
             }
             for chunk in level.chunks(CONCURRENT_READS_MAX) {
-                let read = |(_, name): &(ShardId, Bytes)| {
-                    server.key_service.read_snapshot(self.permit, name.clone())
-                };
-                let snapshots = try_join_all(chunk.iter().map(read)).await?;
+                let names: Vec<_> = chunk.iter().map(|(_, name)| name.clone()).collect();
+                let snapshots = server.key_service.read_snapshots(self.permit, &names).await?;
                 for ((id, _), snapshot) in chunk.iter().zip(snapshots) {
                     let record = snapshot.as_ref().map(|it| &it.record);
                     bytes += record.map_or(0, Bytes::len);
@@ -102,12 +99,28 @@ impl<'a> ShardedCommand<'a> {
         }
     }
 
+    /// Reads all records again. If none has changed, they all had their content when the first round of reads ended.
+    /// That is between two commits, because a read waits for a staged key, and a commit stages all before it applies any.
+    async fn are_snapshots_current(&self) -> CommandResult<bool> {
+        let keys = &self.client.server_state.key_service;
+        let name = |id: ShardId| id.name().unwrap_or_else(|| Bytes::copy_from_slice(self.args[1]));
+        let (names, records): (Vec<_>, Vec<_>) =
+            self.shards.loaded_records().map(|(id, record)| (name(id), record)).unzip();
+        for (names, records) in names.chunks(CONCURRENT_READS_MAX).zip(records.chunks(CONCURRENT_READS_MAX)) {
+            let snapshots = keys.read_snapshots(self.permit, names).await?;
+            if !snapshots.iter().map(|it| it.as_ref().map(|it| &it.record)).eq(records.iter().copied()) {
+                return Ok(false);
+            }
+        }
+        Ok(keys.stages_all_commits())
+    }
+
     /// Runs the command in a transaction that has at most one shard. Returns `None` if that is not enough.
     async fn try_run_on_snapshots(&self) -> CommandResult<Option<Reply>> {
         let target = match (self.scope.named_members(), self.command.access.may_write) {
             (Some([member]), true) => Some(self.shards.locate(ROOT, member)),
             (Some([_]), false) => None,
-            (_, false) if self.script_slot.is_some() => None,
+            (_, false) if self.script_slot.is_some() || self.are_snapshots_current().await? => None,
             _ => return Ok(None),
         };
         if target == Some(ROOT) {

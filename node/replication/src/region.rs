@@ -106,6 +106,12 @@ impl PartitionOwnershipView {
         self.partition_routes.get(usize::from(partition.0)).is_some_and(|route| route.lacks_current_replica)
     }
 
+    /// Unstable. Returns whether every partition has an owner in this region.
+    #[doc(hidden)]
+    pub fn has_all_owners(&self) -> bool {
+        self.partition_routes.iter().all(|route| route.owner != PartitionOwner::Unowned)
+    }
+
     /// Unstable. Returns the monotonic time at which a partition last left its owner.
     #[doc(hidden)]
     pub fn last_handover_at(&self) -> Option<Duration> {

@@ -84,6 +84,11 @@ impl Shards {
         self.loaded.keys().filter_map(|id| id.name())
     }
 
+    /// A shard that is not live has no record.
+    pub(crate) fn loaded_records(&self) -> impl Iterator<Item = (ShardId, Option<&Bytes>)> {
+        self.loaded.iter().map(|(id, shard)| (*id, shard.record.as_ref()))
+    }
+
     pub(crate) fn entry_count(&self, id: ShardId) -> usize {
         self.loaded.get(&id).map_or(0, |shard| shard.entries.len())
     }

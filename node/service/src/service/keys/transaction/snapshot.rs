@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::try_join_all;
 use sojourn_base::status::Failure;
 use sojourn_model::session::{DecodeLimits, Key, SessionView};
 
@@ -13,6 +14,9 @@ use crate::service::keys::{
     KeyRequestContext, RedisKeyAccessMode, RedisKeyService, RedisKeyStatus, RedisKeyView,
 };
 
+const READ: RedisKeyAccessMode =
+    RedisKeyAccessMode { may_write: false, needs_cross_region_lookup: false, needs_locks: false };
+
 /// A live key as it was at one moment.
 pub struct KeySnapshot {
     /// The encoded record.
@@ -22,6 +26,11 @@ pub struct KeySnapshot {
 }
 
 impl KeySnapshot {
+    fn if_live(key: &RedisKeyView<'_>) -> Option<Self> {
+        let record = key.live_key.as_ref()?.record_view.record().clone();
+        Some(Self { record, status: key.status, record_key: key.record_key })
+    }
+
     /// Returns the key as a handler would have seen it, but without its user.
     pub fn view(&self) -> Result<RedisKeyView<'_>, Failure> {
         let view = SessionView::open(&self.record, &DecodeLimits::default())?;
@@ -40,27 +49,63 @@ impl RedisKeyService {
         permit: &RequestPermit<'_>,
         name: Bytes,
     ) -> Result<Option<KeySnapshot>, Failure> {
+        Ok(self.read_snapshots(permit, &[name]).await?.pop().flatten())
+    }
+
+    /// Unstable. Like [`Self::read_snapshot`] for each of the keys, which it may read at different moments.
+    #[doc(hidden)]
+    pub async fn read_snapshots(
+        self: &Arc<Self>,
+        permit: &RequestPermit<'_>,
+        names: &[Bytes],
+    ) -> Result<Vec<Option<KeySnapshot>>, Failure> {
         permit.require_role(Role::Read)?;
-        let mut snapshot = None;
+        let mut snapshots: Vec<_> = names.iter().map(|_| None).collect();
+        let mut waiting = Vec::new();
+        {
+            let batch = self.begin_batch(permit.namespace());
+            for (name, snapshot) in names.iter().zip(&mut snapshots) {
+                let copy = |key: &mut RedisKeyView<'_>, _: &KeyRequestContext<'_>| {
+                    *snapshot = KeySnapshot::if_live(key);
+                    None
+                };
+                let key = self.record_key(permit.namespace(), name);
+                if batch.as_ref().is_none_or(|batch| batch.attempt_read(key, READ, copy).is_err()) {
+                    waiting.push((name, snapshot));
+                }
+            }
+        }
+        let waiting =
+            waiting.into_iter().map(|(name, snapshot)| self.wait_for_snapshot(permit, name, snapshot));
+        try_join_all(waiting.map(Box::pin).collect::<Vec<_>>()).await?;
+        Ok(snapshots)
+    }
+
+    /// Unstable. Returns whether this region stages every commit of several keys, so that reads need no locks to see it
+    /// whole or not at all.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stages_all_commits(&self) -> bool {
+        self.coordinator.engine.is_upgrade_finalized()
+            && self.replication.partition_owners_and_leases(self.monotonic_now()).has_all_owners()
+    }
+
+    async fn wait_for_snapshot(
+        self: &Arc<Self>,
+        permit: &RequestPermit<'_>,
+        name: &Bytes,
+        snapshot: &mut Option<KeySnapshot>,
+    ) -> Result<(), Failure> {
         let copy = |keys: Vec<(&[u8], RedisKeyView<'_>)>, _: &KeyRequestContext<'_>| {
-            snapshot = keys.first().and_then(|(_, key)| {
-                Some(KeySnapshot {
-                    record: key.live_key.as_ref()?.record_view.record().clone(),
-                    status: key.status,
-                    record_key: key.record_key,
-                })
-            });
+            *snapshot = keys.first().and_then(|(_, key)| KeySnapshot::if_live(key));
             CommandHandlerOutcome::Commit(Vec::new())
         };
         let read = |deadline| async move {
-            let access =
-                RedisKeyAccessMode { may_write: false, needs_cross_region_lookup: false, needs_locks: false };
             let mut transaction =
                 Transaction::new(self, permit.namespace().into(), permit.priority(), deadline);
-            transaction.add_keys(vec![name])?;
-            transaction.run_until_committed(permit, access, true, copy).await
+            transaction.add_keys(vec![name.clone()])?;
+            transaction.run_until_committed(permit, READ, true, copy).await
         };
-        self.coordinator.run_with_priority(permit.priority(), None, read).await?;
-        Ok(snapshot)
+        self.coordinator.run_with_priority(permit.priority(), None, read).await.map(drop)
     }
 }
