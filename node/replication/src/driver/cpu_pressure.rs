@@ -1,4 +1,4 @@
-//! Notices that this node is short of CPU time, and then slows down the entries of other regions.
+//! Notices that this node is short of CPU time. It then sends fewer packets, and slows down the entries of other regions.
 //!
 //! Yielding is not enough under a CPU quota: bulk work would use it up, and the kernel would pause the leases too.
 //!
@@ -15,9 +15,14 @@ const ADJUSTMENT_INTERVAL: Duration = Duration::from_millis(100);
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// Something else may be using the CPU, and a starting node cannot serve until its region has caught up.
 const PAUSE_MAX: Duration = Duration::from_millis(40);
+/// Rounding alone makes a timer up to 2 ms late.
+const SEND_DELAY_MIN: Duration = Duration::from_millis(3);
+/// One timer that is this late must not raise an idle node's mean to the minimum.
+const SEND_DELAY_MAX: Duration = Duration::from_millis(7);
 
 #[derive(Default)]
 pub(super) struct CpuPressure {
+    mean_lateness: Duration,
     busy_until: Duration,
     adjusted_at: Duration,
     /// The time between two parts of remote entries, over all links.
@@ -28,6 +33,7 @@ pub(super) struct CpuPressure {
 impl CpuPressure {
     /// Returns whether the node is busy.
     pub(super) fn record_tick(&mut self, lateness: Duration, lease_delay: Duration, now: Duration) -> bool {
+        self.mean_lateness = (self.mean_lateness * 3 + lateness.min(SEND_DELAY_MAX)) / 4;
         if lateness >= BUSY_LATENESS_MIN {
             self.busy_until = now + BUSY_DURATION;
         }
@@ -43,6 +49,11 @@ impl CpuPressure {
         is_busy
     }
 
+    /// Returns how long to collect messages before sending them. That is as long as a task waits for the CPU anyway.
+    pub(super) fn send_delay(&self) -> Option<Duration> {
+        Some(self.mean_lateness).filter(|delay| *delay >= SEND_DELAY_MIN)
+    }
+
     /// Returns when a link that has just applied a part may apply its next one.
     pub(super) fn reserve_next_part(&mut self, now: Duration) -> Duration {
         // Timers cannot wait for less.
@@ -56,6 +67,20 @@ impl CpuPressure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn messages_wait_only_while_timers_keep_being_late() {
+        let mut pressure = CpuPressure::default();
+        let mut delay_ms_after = |ticks, lateness_ms| {
+            for _ in 0..ticks {
+                pressure.record_tick(Duration::from_millis(lateness_ms), Duration::ZERO, Duration::ZERO);
+            }
+            pressure.send_delay().map(|delay| delay.as_millis())
+        };
+        assert_eq!([delay_ms_after(50, 1), delay_ms_after(1, 900)], [None, None]);
+        assert_eq!([delay_ms_after(9, 5), delay_ms_after(9, 900)], [Some(4), Some(6)]);
+        assert_eq!(delay_ms_after(4, 1), None);
+    }
 
     #[test]
     fn only_a_busy_node_with_late_leases_pauses_and_it_recovers() {

@@ -38,7 +38,7 @@ mod wire;
 mod workers;
 pub(crate) mod write_claims;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -149,6 +149,8 @@ pub(crate) struct ReplicationDriverState {
     ack_waiters: AckWaiters,
     commits: CommitState,
     cpu_pressure: CpuPressure,
+    peers_with_paced_messages: BTreeSet<ReplicaId>,
+    paced_message_notifier: Arc<Notify>,
     heartbeats_requested_at: Duration,
     links: BTreeMap<ReplicaId, OpenLink>,
     last_assigned_link_id: u64,
@@ -224,6 +226,8 @@ impl Replication {
             ack_waiters: AckWaiters::default(),
             commits: commit_state,
             cpu_pressure: CpuPressure::default(),
+            peers_with_paced_messages: BTreeSet::new(),
+            paced_message_notifier: Arc::default(),
             heartbeats_requested_at: Duration::ZERO,
             links: BTreeMap::new(),
             last_assigned_link_id: 0,
@@ -275,6 +279,7 @@ impl Replication {
         context.spawn_worker("replication.membership", context.clone().watch_membership());
         context.spawn_worker("replication.timer", context.clone().run_tick_loop());
         context.spawn_worker("replication.push", context.clone().push_local_writes_to_peers(barriers));
+        context.spawn_worker("replication.pacing", context.clone().send_paced_messages());
         context.spawn_worker("replication.partials", context.clone().run_incomplete_record_repair());
         context.spawn_worker("replication.lapse", context.clone().run_idle_session_expiry_loop());
         Arc::new(Self { context })

@@ -1,4 +1,9 @@
 //! Queues messages on links. A message that nobody waits for is held back, and shares the packet of the next one.
+//!
+//! A packet costs both nodes as much as several requests, and the more peers a node has, the fewer messages share one. A
+//! node that is short of CPU time therefore *paces* its messages: it collects them for a few milliseconds.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use sojourn_model::session::ReplicaId;
@@ -6,13 +11,35 @@ use sojourn_proto::replication::v1::frame::Kind;
 use sojourn_storage::internal::PREVIOUS_DATA_FORMAT;
 
 use super::outgoing::PeerSendQueueItem;
-use super::{OpenLink, ReplicationDriverState};
+use super::{OpenLink, ReplicationContext, ReplicationDriverState};
 use crate::core::{PeerControlMessage, RegionMessage};
+
+impl ReplicationContext {
+    /// Sends the paced messages when they are due, until shutdown.
+    pub(super) async fn send_paced_messages(self: Arc<Self>) {
+        let notifier = self.state.lock().paced_message_notifier.clone();
+        loop {
+            notifier.notified().await;
+            let delay = self.state.lock().cpu_pressure.send_delay();
+            tokio::time::sleep(delay.unwrap_or_default()).await;
+            let mut state = self.state.lock();
+            for peer in std::mem::take(&mut state.peers_with_paced_messages) {
+                state.release_held_messages(peer);
+            }
+        }
+    }
+}
 
 impl ReplicationDriverState {
     pub(super) fn enqueue_on_link(&mut self, to: ReplicaId, outgoing: PeerSendQueueItem) {
+        // Leases must not lapse, and a commit holds locks.
+        let is_urgent = matches!(outgoing, PeerSendQueueItem::Region(_) | PeerSendQueueItem::Commit(_));
         self.enqueue_with_next_message(to, outgoing);
-        self.release_held_messages(to);
+        if is_urgent || self.cpu_pressure.send_delay().is_none() {
+            self.release_held_messages(to);
+        } else if self.peers_with_paced_messages.insert(to) && self.peers_with_paced_messages.len() == 1 {
+            self.paced_message_notifier.notify_one();
+        }
     }
 
     pub(super) fn enqueue_with_next_message(&mut self, to: ReplicaId, outgoing: PeerSendQueueItem) {

@@ -10,8 +10,7 @@ use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::frame::Kind;
 
 use super::{ExecutedCommands, ReceivedCommands, RedisCommandHandler};
-use crate::driver::ack_waiters::AckCondition;
-use crate::driver::ack_waiters::{AwaitedWrites, RegionAck};
+use crate::driver::ack_waiters::{AckCondition, AwaitedWrites, RegionAck};
 use crate::driver::outgoing::PeerSendQueueItem;
 use crate::driver::{Replication, ReplicationContext, ReplicationDriverState};
 

@@ -11,8 +11,7 @@ use sojourn_storage::internal::PublishOptions;
 
 use crate::commit::{Intent, Publisher, StagedWrite};
 use crate::driver::ReplicationContext;
-use crate::driver::ack_waiters::AckCondition;
-use crate::driver::ack_waiters::RegionAck;
+use crate::driver::ack_waiters::{AckCondition, RegionAck};
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The wait for the region is repeated, so this only limits how long a canceled one stays queued.
