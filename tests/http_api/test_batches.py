@@ -19,9 +19,10 @@ def session(region):
     return {"namespace": NAMESPACE, "sessionId": region.call("eu", "Create")["sessionId"]}
 
 
-def send(cluster, method, text, api_key=None):
+def send(cluster, method, text, api_key=None, node=None):
     headers = [("Authorization", f"Bearer {api_key or cluster.api_key}"), ("Content-Type", "application/x-ndjson")]
-    return fetch(cluster.nodes[0].api_port, f"/sojourn.session.v1.SessionService/{method}", headers, text.encode())
+    port = (node or cluster.nodes[0]).api_port
+    return fetch(port, f"/sojourn.session.v1.SessionService/{method}", headers, text.encode())
 
 
 def results(response):

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.http_api.test_batches import results, send
 from tests.support.cluster import NAMESPACE, Cluster
 from tests.support.polling import wait_until
 from tests.support.web import call_api
@@ -35,12 +36,13 @@ class Page:
             node.api_port, self.cluster.api_key, f"sojourn.session.v1.SessionService/{method}", fields, None
         )
 
-    def save(self, node, attempt):
+    def update(self, attempt):
         key = base64.b64encode(f"sojourn-{attempt}:".encode() + self.key).decode()
-        response = self.call(
-            node, "Update", changes=cart("saved"), options={"idempotencyKey": key, "causalToken": self.token}
-        )
-        return json.loads(response.body).get("reason", "ok")
+        options = {"idempotencyKey": key, "causalToken": self.token}
+        return {"namespace": NAMESPACE, "sessionId": self.id, "changes": cart("saved"), "options": options}
+
+    def save(self, node, attempt):
+        return json.loads(self.call(node, "Update", **self.update(attempt)).body).get("reason", "ok")
 
     def overwrite(self, node):
         options = {"consistency": "CONSISTENCY_LOCAL_QUORUM"}
@@ -121,3 +123,30 @@ def test_first_attempt_that_a_frozen_node_reads_late_does_not_undo_a_later_write
     region.settle()
     page.save(first, "first")
     assert [page.read(node) for node in region.nodes] == ["newer"] * 3
+
+
+def test_batched_repeats_on_five_nodes_while_another_region_is_down(binaries, tmp_path):
+    def save_all(node, pages, attempt):
+        lines = "\n".join(json.dumps(page.update(attempt)) for page in pages)
+        assert [it["status"] for it in results(send(cluster, "Update", lines, node=node))] == [200] * len(pages)
+
+    with Cluster(binaries, tmp_path, eu=5, us=1) as cluster:
+        *nodes, remote = cluster.start().nodes
+        pages = [Page(cluster) for _ in range(30)]
+        remote.kill()
+        # The first half makes the nodes renew their leases frequently.
+        for index, page in enumerate(pages[:15]):
+            page.save(nodes[index % 5], "first")
+        claims = sum(node.metric("sojourn_claimed_writes_total") for node in nodes)
+        for index, node in enumerate(nodes):
+            save_all(node, pages[15 + index :: 5], "first")
+        assert sum(node.metric("sojourn_claimed_writes_total") for node in nodes) < claims + 15
+        wait_until("all have the writes", lambda: {page.read(node) for page in pages for node in nodes} == {"saved"})
+        for page in pages:
+            page.overwrite(nodes[0])
+        for node in nodes:
+            save_all(node, pages, "retry")
+            save_all(node, pages, "first")
+        remote.restart()
+        cluster.settle()
+        assert {page.read(node) for page in pages for node in cluster.nodes} == {"newer"}
