@@ -22,9 +22,10 @@ def region(binaries, directory):
 class Page:
     """A request that has loaded a session, and saves its cart."""
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, changes=None):
         cluster.settle()
         self.cluster = cluster
+        self.changes = changes or cart("saved")
         self.key = secrets.token_bytes(16)
         created = cluster.call("eu", "Create", changes=cart("loaded"), options={"consistency": "CONSISTENCY_ALL"})
         self.id = created["sessionId"]
@@ -39,7 +40,7 @@ class Page:
     def update(self, attempt):
         key = base64.b64encode(f"sojourn-{attempt}:".encode() + self.key).decode()
         options = {"idempotencyKey": key, "causalToken": self.token}
-        return {"namespace": NAMESPACE, "sessionId": self.id, "changes": cart("saved"), "options": options}
+        return {"namespace": NAMESPACE, "sessionId": self.id, "changes": self.changes, "options": options}
 
     def save(self, node, attempt):
         return json.loads(self.call(node, "Update", **self.update(attempt)).body).get("reason", "ok")
@@ -109,6 +110,38 @@ def test_retry_after_a_crash_goes_by_the_record(region, has_restarted):
         assert overwritten.read(second) == "newer"
     finally:
         first.restart()
+
+
+def test_retry_does_not_undo_a_later_write_once_version_vectors_omit_the_restarted_node(region):
+    def token_bytes():
+        return len(base64.b64decode(json.loads(page.call(second, "Get").body)["causalToken"]))
+
+    first, second, _ = region.nodes
+    page = Page(region)
+    page.save_everywhere(first)
+    page.overwrite(first)
+    region.settle()
+    before = token_bytes()
+    first.restart()
+    wait_until("the earlier process is retired", lambda: token_bytes() != before)
+    region.settle()
+    assert {page.save(node, "retry") for node in (first, second)} <= {"TIMED_OUT", "ok"}
+    region.settle()
+    assert page.read(second) == "newer"
+    page.key = secrets.token_bytes(16)
+    page.token = json.loads(page.call(second, "Get").body)["causalToken"]
+    assert (page.save(second, "retry"), page.read(second)) == ("ok", "saved")
+
+
+def test_retry_of_a_removal_without_effect_does_not_undo_a_later_write(region):
+    first, second, _ = region.nodes
+    wait_until("a first attempt needs no claim", lambda: Page(region).saves_without_claim(first))
+    page = Page(region, {"removeAttributes": ["theme"]})
+    assert page.save(first, "first") == "ok"
+    later = {"setAttributes": {"theme": {"text": "dark"}}}
+    assert page.call(first, "Update", changes=later, options={"consistency": "CONSISTENCY_ALL"}).status == 200
+    assert page.save(second, "retry") in ("TIMED_OUT", "ok")
+    assert "theme" in json.loads(page.call(second, "Get").body)["session"]["attributes"]
 
 
 def test_first_attempt_that_a_frozen_node_reads_late_does_not_undo_a_later_write(region):

@@ -2,7 +2,8 @@
 //!
 //! The first attempt needs a lease, and attributes that nobody has written since the client's read. A node that has
 //! missed a retry therefore either has no lease, or has caught up and sees the retry's write. A retry waits until each
-//! replica has responded or lost its lease. If one cannot report what it did, the record decides.
+//! replica has responded or lost its lease. If none reports the first attempt, the record decides, because the node that
+//! applied it may have restarted or handed over the partition.
 
 use bytes::Bytes;
 use sojourn_model::command::Changes;
@@ -83,19 +84,6 @@ impl RetryDetector {
         if !write.peers.iter().filter(is_silent).all(|peer| self.replication.is_excluded(*peer)) {
             return Verdict::Contended;
         }
-        let has_restarted = |origin: &Origin| {
-            reports
-                .iter()
-                .any(|report| report.reporter.replica == origin.replica && report.reporter != *origin)
-        };
-        let received = coordinator.engine.highest_received_seqs(write.partition);
-        let may_have_forgotten = received
-            .dots
-            .iter()
-            .any(|(origin, seq)| has_restarted(origin) && *seq > overwrite.read.get(origin));
-        if !may_have_forgotten && !write.peers.iter().any(|peer| is_silent(&peer)) {
-            return Verdict::Granted;
-        }
         let shown = SessionIdSecretHash::FOR_UNROTATED_ID;
         let target = RequestedSession { key: write.key, partition: write.partition, shown };
         // Without a quorum, this replica is the only one that serves.
@@ -119,11 +107,16 @@ impl RetryDetector {
         let Ok(session) = Session::decode(record, &self.coordinator.decode_limits) else {
             return AttributesSinceRead::Changed;
         };
-        // Tokens omit the writers that have been gone for long.
+        // Tokens have only the total of the retired origins' writes. The read has seen them all if it has seen as many.
+        let retired = self.coordinator.engine.retired_origins(write.partition);
+        let is_retired = |origin: Origin| origin == Origin::RETIRED || retired.contains(origin);
+        let read_of_retired = overwrite.read.dots.iter().filter(|(origin, _)| is_retired(**origin));
+        let has_read_retired =
+            read_of_retired.fold(0, |sum, (_, seq)| seq.saturating_add(sum)) >= retired.total_log_entries();
         let precedes_read = |dot: Dot| {
             dot.seq <= overwrite.read.get(&dot.origin)
                 || dot.origin.is_from_another_cluster()
-                || self.coordinator.engine.retired_origins(write.partition).contains(dot.origin)
+                || has_read_retired && retired.contains(dot.origin)
         };
         compare_attributes(&session, &overwrite.changes, precedes_read)
     }
