@@ -11,11 +11,10 @@ use sojourn_proto::export::v1::backup_service_client::BackupServiceClient;
 use sojourn_proto::export::v1::export_service_client::ExportServiceClient;
 use tonic::{Response, Status, Streaming};
 
-use crate::client::{Client, ClientInner};
+use crate::client::{Client, ClientInner, ExportReplicas};
 use crate::error::Error;
 use crate::retry::{AttemptError, RetryLimits, RetryableRequest, run_with_retries};
 use crate::transport::Channel;
-use crate::unary::await_with_timeout;
 
 /// The maximum number of records in one import request.
 const RECORDS_PER_IMPORT_REQUEST_MAX: usize = 1_024;
@@ -37,7 +36,7 @@ pub struct Export {
     exported_partition_count: u32,
     /// The last key exported from the current partition. A new stream resumes after this key.
     last_exported_key: Bytes,
-    chunk_stream: Option<Streaming<pb::ExportChunk>>,
+    chunk_stream: Option<(ExportReplicas, Streaming<pb::ExportChunk>)>,
 }
 
 impl Client {
@@ -188,11 +187,13 @@ impl Client {
         F: Future<Output = Result<Response<T>, Status>> + Send,
     {
         let mut send = |attempt| {
-            let response = self.inner.export_service_client_for_attempt(partition, attempt).map(&rpc);
-            async {
-                self.await_with_request_timeout(response?)
-                    .await
-                    .map_err(AttemptError::classify_idempotent_request_error)
+            let client = &*self.inner;
+            let replicas = client.export_replicas(partition, attempt);
+            let response = client.export_service_client(&replicas).map(&rpc);
+            async move {
+                let response =
+                    replicas.await_response(client, client.export_attempt_timeout(), response?).await;
+                response.map(Response::into_inner).map_err(AttemptError::classify_idempotent_request_error)
             }
         };
         run_with_retries(self.inner.export_retry_limits(), &mut send).await
@@ -239,7 +240,7 @@ impl Export {
     /// current partition. The attempt number `attempt` determines which replica.
     async fn receive_chunk(&mut self, attempt: u32) -> Result<pb::ExportChunk, AttemptError> {
         let timeout = self.client.export_attempt_timeout();
-        let stream = match &mut self.chunk_stream {
+        let (replicas, stream) = match &mut self.chunk_stream {
             Some(stream) => stream,
             empty_slot => {
                 // Export the global partition first, so that an import applies the policy before the
@@ -248,25 +249,23 @@ impl Export {
                     .exported_partition_count
                     .checked_sub(1)
                     .unwrap_or_else(|| self.client.session_partition_count());
-                let mut node = self.client.export_service_client_for_attempt(partition, attempt)?;
+                let replicas = self.client.export_replicas(partition, attempt);
+                let mut node = self.client.export_service_client(&replicas)?;
                 let request = pb::ExportRequest {
                     namespace: self.namespace.clone(),
                     partition,
                     after_key: self.last_exported_key.clone(),
                     include_tombstones: self.includes_tombstones,
                 };
-                empty_slot.insert(
-                    await_with_timeout(timeout, node.export(request))
-                        .await
-                        .map_err(AttemptError::classify_idempotent_request_error)?
-                        .into_inner(),
-                )
+                let opened = replicas.await_response(&self.client, timeout, node.export(request)).await;
+                let stream = opened.map_err(AttemptError::classify_idempotent_request_error)?.into_inner();
+                empty_slot.insert((replicas, stream))
             }
         };
         // Only a chunk marked `last` completes a partition. If the stream ends before that, the node is
         // shutting down.
         let ended_early = || Error::unavailable("the export stream ended before its last chunk");
-        let chunk = await_with_timeout(timeout, stream.message()).await;
+        let chunk = replicas.await_response(&self.client, timeout, stream.message()).await;
         chunk
             .and_then(|chunk| chunk.ok_or_else(ended_early))
             .map_err(AttemptError::classify_idempotent_request_error)
@@ -299,16 +298,14 @@ impl ClientInner {
         RetryLimits { attempts_max: ATTEMPTS_PER_REQUEST_MAX, deadline: None, backoff }
     }
 
-    /// Returns an export service client for the replica of `partition` to use in attempt number `attempt`. If
-    /// the partition has no replica, returns a retryable error, because the cluster may assign one before the
-    /// next attempt.
-    fn export_service_client_for_attempt(
+    /// Without a replica, this returns a retryable error, because the cluster may assign one before the next attempt.
+    fn export_service_client(
         &self,
-        partition: u32,
-        attempt: u32,
+        replicas: &ExportReplicas,
     ) -> Result<ExportServiceClient<Channel>, AttemptError> {
         let no_replica = || Error::unavailable("the layout has no replica for the partition");
-        self.client_for_export_service(partition, attempt)
+        replicas
+            .service_client(self)
             .ok_or_else(|| AttemptError::classify_idempotent_request_error(no_replica()))
     }
 }

@@ -27,6 +27,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::attempt::may_rotation_fail_over;
 pub use self::builder::ClientBuilder;
+pub(crate) use self::node_selection::ExportReplicas;
 use crate::cache::{CacheKey, InvalidateSessionOnDrop, ReadCache};
 use crate::calls::{
     BatchGetCall, CreateCall, GetCall, PrincipalReceiptCall, ReceiptCall, RevokeCall, RotateCall, TouchCall,

@@ -1,14 +1,20 @@
 //! Selects the nodes that serve change feed and export requests.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
 
 use sojourn_proto::export::v1::export_service_client::ExportServiceClient;
 use sojourn_proto::feed::v1::feed_service_client::FeedServiceClient;
+use tonic::Status;
 
 use super::ClientInner;
 use super::node::NodeConnectionPool;
+use crate::error::Error;
 use crate::routing::{RouteTarget, RoutingTable};
+use crate::runtime;
 use crate::transport::Channel;
+use crate::unary::await_with_timeout;
 
 /// The key prefix of the records that store namespace policies and principals (users). Every node stores
 /// these records. No session key starts with this prefix.
@@ -76,19 +82,45 @@ impl ClientInner {
         partition.unwrap_or_else(|| self.session_partition_count())
     }
 
-    /// Returns an export service client for a replica of `partition`. `attempt` counts from 1, and each
-    /// further attempt selects the next replica.
-    pub(crate) fn client_for_export_service(
-        &self,
-        partition: u32,
-        attempt: u32,
-    ) -> Option<ExportServiceClient<Channel>> {
+    /// Returns the replicas of `partition` for an export or import request. `attempt` counts from 1, and each further
+    /// attempt starts at the next replica.
+    pub(crate) fn export_replicas(&self, partition: u32, attempt: u32) -> ExportReplicas {
         let routes = self.routes();
-        let replicas = replica_node_indexes(&routes.table, partition);
-        let position = usize::try_from(attempt.checked_sub(1)?).ok()?.checked_rem(replicas.len())?;
-        let channel = routes.node_pools.get(*replicas.get(position)?)?.unary_channel()?;
-        let bytes_max = self.config.message_bytes_max;
-        Some(ExportServiceClient::new(channel).max_decoding_message_size(bytes_max))
+        let indexes = replica_node_indexes(&routes.table, partition).into_iter();
+        let mut nodes: Vec<_> = indexes.filter_map(|index| routes.node_pools.get(index).cloned()).collect();
+        self.sort_by_preference(&mut nodes);
+        let skipped = (attempt.saturating_sub(1) as usize).checked_rem(nodes.len()).unwrap_or_default();
+        nodes.rotate_left(skipped);
+        ExportReplicas(nodes)
+    }
+}
+
+/// The node that gets an export or import request, followed by those that could replace it.
+pub(crate) struct ExportReplicas(Vec<Arc<NodeConnectionPool>>);
+
+impl ExportReplicas {
+    /// Returns `None` if the partition has no replica.
+    pub(crate) fn service_client(&self, client: &ClientInner) -> Option<ExportServiceClient<Channel>> {
+        let node = ExportServiceClient::new(self.0.first()?.unary_channel()?);
+        Some(node.max_decoding_message_size(client.config.message_bytes_max))
+    }
+
+    /// Awaits a response until `timeout`, or until only another replica responds to a probe. Later requests then avoid
+    /// the silent node, which would otherwise delay each of its partitions.
+    pub(crate) async fn await_response<T>(
+        &self,
+        client: &ClientInner,
+        timeout: Duration,
+        response: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Error> {
+        tokio::select! {
+            biased;
+            outcome = await_with_timeout(timeout, response) => outcome,
+            index = client.wait_until_overtaken(&self.0, runtime::now() + timeout), if self.0.len() > 1 => {
+                self.0.iter().take(index).for_each(|silent| silent.health.record_failure(client.uptime(), 0));
+                Err(Error::DeadlineExceeded)
+            }
+        }
     }
 }
 

@@ -71,14 +71,19 @@ impl Client {
 }
 
 impl ClientInner {
-    /// Returns the local nodes and then the remote ones, each with the healthy ones first.
+    /// Puts the local nodes before the remote ones, each with the healthy ones first.
+    pub(super) fn sort_by_preference(&self, nodes: &mut [Arc<NodeConnectionPool>]) {
+        nodes.sort_by_cached_key(|node| {
+            (node.identity.region != self.preferred_region, self.has_failed_recently(node))
+        });
+    }
+
+    /// Returns the nodes in order of preference.
     pub(super) fn nodes_for_unary_request(&self, target: RouteTarget) -> Vec<Arc<NodeConnectionPool>> {
         let routes = self.routes();
         let order = routes.table.nodes_by_preference(target, self.next_round_robin_offset());
         let mut nodes: Vec<_> = order.filter_map(|index| routes.node_pools.get(index).cloned()).collect();
-        nodes.sort_by_cached_key(|node| {
-            (node.identity.region != self.preferred_region, self.has_failed_recently(node))
-        });
+        self.sort_by_preference(&mut nodes);
         if self.dialer.uses_api_key() {
             // A load balancer may choose another node for a second attempt.
             nodes.extend_from_within(..);
