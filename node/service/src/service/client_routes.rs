@@ -90,9 +90,16 @@ fn build_routes(
     if !is_sharded(membership, region) {
         return routes;
     }
-    let mut indexes = BTreeMap::new();
+    let mut partitions: Vec<Vec<ReplicaId>> = Vec::new();
     for regions in membership.layout.replicas_per_session_partition() {
-        let replicas = regions.get(region).map_or(&[][..], Vec::as_slice);
+        partitions.push(regions.get(region).cloned().unwrap_or_default());
+    }
+    // This ignores which nodes serve, so that all nodes list the same order, and a failure changes no other route.
+    balance_first_replicas(&mut partitions, |replica| {
+        membership.nodes.get(&replica).map_or(0, |node| node.weight)
+    });
+    let mut indexes = BTreeMap::new();
+    for replicas in &partitions {
         for replica in replicas {
             if let Some((url, node)) = urls.remove(replica).zip(membership.nodes.get(replica)) {
                 indexes.insert(*replica, routes.nodes.len());
@@ -102,4 +109,51 @@ fn build_routes(
         routes.partitions.push(replicas.iter().filter_map(|replica| indexes.get(replica).copied()).collect());
     }
     routes
+}
+
+/// Reorders a few partitions' replicas, so that each node is the first of as many as its weight calls for. In the layout's
+/// order, the busiest of twelve nodes gets a third more requests than the mean, which limits the whole region.
+fn balance_first_replicas(partitions: &mut [Vec<ReplicaId>], weight_of: impl Fn(ReplicaId) -> u32) {
+    let mut counts = BTreeMap::<ReplicaId, u64>::new();
+    for first in partitions.iter().filter_map(|replicas| replicas.first()) {
+        *counts.entry(*first).or_default() += 1;
+    }
+    // Each move lowers the higher of two loads, so this ends.
+    let mut has_moved = true;
+    while std::mem::take(&mut has_moved) {
+        for replicas in partitions.iter_mut() {
+            let Some(&first) = replicas.first() else { continue };
+            let count = |replica| counts.get(&replica).copied().unwrap_or_default();
+            let stays_less_loaded = |other: &ReplicaId| {
+                (count(*other) + 1) * u64::from(weight_of(first))
+                    < count(first) * u64::from(weight_of(*other))
+            };
+            if let Some(index) = replicas.iter().position(stays_less_loaded) {
+                *counts.entry(first).or_default() -= 1;
+                *counts.entry(replicas[index]).or_default() += 1;
+                replicas.swap(0, index);
+                has_moved = true;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_are_first_in_proportion_to_their_weights() {
+        let replicas_of = |partition: u16| [partition % 4, 4 + partition % 3, 7].map(ReplicaId).to_vec();
+        let mut partitions: Vec<_> = (0..252).map(replicas_of).chain([Vec::new()]).collect();
+        balance_first_replicas(&mut partitions, |replica| if replica.0 == 7 { 200 } else { 100 });
+        for (node, expected) in (0..8).zip([28, 28, 28, 28, 28, 28, 28, 56]) {
+            let count = partitions.iter().filter(|it| it.first() == Some(&ReplicaId(node))).count();
+            assert!(count.abs_diff(expected) <= 2, "node {node} is first {count} times");
+        }
+        for (partition, replicas) in (0..252).zip(&mut partitions) {
+            replicas.sort_unstable();
+            assert_eq!(*replicas, replicas_of(partition));
+        }
+    }
 }
