@@ -52,7 +52,10 @@ export interface NodeIdentity {
 export class Endpoint {
   readonly isLearned: boolean;
   readonly #pool: Pool;
-  readonly #queue = new BatchQueue((batch) => this.#sendBatch(batch));
+  readonly #queue = new BatchQueue(
+    (batch) => this.#sendBatch(batch),
+    () => this.#pool.requestCount,
+  );
   readonly #authorization: string[];
   readonly #connectHeaders: string[];
 
@@ -72,7 +75,7 @@ export class Endpoint {
   }
 
   get isBusy(): boolean {
-    return this.#pool.isBusy || !this.#queue.isEmpty;
+    return this.#pool.requestCount > 0 || !this.#queue.isEmpty;
   }
 
   get isResolving(): boolean {
@@ -117,6 +120,8 @@ export class Endpoint {
       response = await exchange.run(attempt);
     } catch (cause) {
       return this.#toFailure(cause as Error, exchange);
+    } finally {
+      this.#queue.flushIfIdle();
     }
     if (response.acceptsBatches) this.#queue.allow(attempt.path);
     return this.#toOutcome(response.status, parseObject(response.text), response, exchange.isSent);
@@ -146,6 +151,7 @@ export class Endpoint {
     } catch (cause) {
       for (const { resolve } of unanswered.values()) resolve(this.#toFailure(cause as Error, exchange));
     }
+    this.#queue.flushIfIdle();
   }
 
   #post(

@@ -5,7 +5,10 @@ import { inNextTurn } from "../http/next-turn.js";
 const CALLS_MAX = 64;
 /** A larger request gains little, and could take a batch over the node's size limit. */
 const BODY_LENGTH_MAX = 8 * 1024;
-/** With this many requests in flight, the node is busy. Calls then wait for a response, so that batches grow with the load. */
+/**
+ * With this many requests in flight, the node is busy. Calls then wait, so that batches grow with the load. Requests that
+ * are never batched count too, because a saturated node lets logins wait while it serves reads.
+ */
 const BUSY_REQUEST_COUNT = 8;
 const BUSY_WAIT_MS_MAX = 5;
 const PAUSE_MS = 60_000;
@@ -23,11 +26,13 @@ export class BatchQueue {
   readonly #batchablePaths = new Set<string>();
   readonly #open = new Map<string, Batch>();
   #batches: Batch[] = [];
-  #inFlight = 0;
   #busyTimer: NodeJS.Timeout | undefined;
   #pausedUntil = 0;
 
-  constructor(readonly send: (batch: Batch) => Promise<void>) {}
+  constructor(
+    readonly send: (batch: Batch) => Promise<void>,
+    readonly countRequests: () => number,
+  ) {}
 
   get isEmpty(): boolean {
     return this.#batches.length === 0;
@@ -60,7 +65,7 @@ export class BatchQueue {
     const batch: Batch = [call];
     this.#open.set(key, batch);
     if (this.#batches.push(batch) > 1) return;
-    if (this.#inFlight < BUSY_REQUEST_COUNT) inNextTurn(() => this.#flush());
+    if (this.countRequests() < BUSY_REQUEST_COUNT) inNextTurn(() => this.#flush());
     else this.#busyTimer = setTimeout(() => this.#flush(), BUSY_WAIT_MS_MAX);
   }
 
@@ -74,14 +79,12 @@ export class BatchQueue {
     return batches;
   }
 
-  #flush(): void {
-    for (const batch of this.take()) void this.#sendAndCount(batch);
+  /** Call this when a request has finished. */
+  flushIfIdle(): void {
+    if (this.#busyTimer && this.countRequests() === 0) this.#flush();
   }
 
-  async #sendAndCount(batch: Batch): Promise<void> {
-    this.#inFlight += 1;
-    await this.send(batch);
-    this.#inFlight -= 1;
-    if (this.#busyTimer && this.#inFlight < BUSY_REQUEST_COUNT) this.#flush();
+  #flush(): void {
+    for (const batch of this.take()) void this.send(batch);
   }
 }

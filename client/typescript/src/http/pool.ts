@@ -27,8 +27,9 @@ export class Pool {
     this.addresses = new Addresses(destination.url);
   }
 
-  get isBusy(): boolean {
-    return this.#open.size > this.#idle.length;
+  /** The requests that have a connection or wait for one. */
+  get requestCount(): number {
+    return this.#open.size - this.#idle.length + this.#waiting.size;
   }
 
   /** Returns `undefined` if all connections are in use. */
