@@ -13,6 +13,9 @@ pub(super) const REPLICAS_PER_REGION: u64 = 3;
 /// The highest acceptable CPU utilization of a node while another node in its region is down.
 const CPU_UTILIZATION_MAX: f64 = 0.6;
 
+/// A single task runs all forwarded commands, and one lock guards replication, so further cores add little.
+pub(super) const USEFUL_CORES_MAX: u64 = 8;
+
 /// The memory that a node needs for everything except cached sessions, in bytes. The estimate gives half of
 /// the machine's remaining memory to the session cache.
 const NON_SESSION_MEMORY_BYTES: u64 = 256 << 20;
@@ -61,7 +64,7 @@ pub(super) struct MachineSpec {
 #[derive(Debug, PartialEq)]
 pub(super) struct SizingEstimate {
     pub(super) nodes_per_region: u64,
-    /// The CPU utilization of each node while one node of the region is down, as a fraction of its cores.
+    /// The CPU utilization of each node while one node of the region is down, as a fraction of its useful cores.
     pub(super) cpu_utilization_with_one_node_down: f64,
     /// The cache memory that each node needs for sessions, in bytes.
     pub(super) cache_bytes_per_node: u64,
@@ -72,21 +75,25 @@ pub(super) struct SizingEstimate {
     pub(super) wan_bytes_per_s: u64,
 }
 
+impl SizingEstimate {
+    /// Returns whether the machine has the recommended headroom.
+    pub(super) fn fits(&self, machine: &MachineSpec) -> bool {
+        let data_bytes =
+            self.cache_bytes_per_node.saturating_mul(2).saturating_add(self.tombstone_memory_bytes_per_node);
+        self.cpu_utilization_with_one_node_down <= CPU_UTILIZATION_MAX
+            && data_bytes <= machine.memory_bytes.saturating_sub(NON_SESSION_MEMORY_BYTES)
+    }
+}
+
 /// Returns the estimate with the fewest nodes that can handle the workload, or `None` if each region would
 /// need more than `NODES_PER_REGION_MAX` nodes.
 pub(super) fn estimate_smallest_cluster(
     workload: &ExpectedWorkload,
     machine: &MachineSpec,
 ) -> Option<SizingEstimate> {
-    let data_bytes_max = machine.memory_bytes.saturating_sub(NON_SESSION_MEMORY_BYTES);
-    let fits = |plan: &SizingEstimate| {
-        let data_bytes =
-            plan.cache_bytes_per_node.saturating_mul(2).saturating_add(plan.tombstone_memory_bytes_per_node);
-        plan.cpu_utilization_with_one_node_down <= CPU_UTILIZATION_MAX && data_bytes <= data_bytes_max
-    };
     (REPLICAS_PER_REGION..=NODES_PER_REGION_MAX)
         .map(|nodes| estimate_for_node_count(nodes, workload, machine))
-        .find(fits)
+        .find(|estimate| estimate.fits(machine))
 }
 
 pub(super) fn estimate_for_node_count(
@@ -120,7 +127,7 @@ pub(super) fn estimate_for_node_count(
     SizingEstimate {
         nodes_per_region,
         cpu_utilization_with_one_node_down: region_cores(nodes_per_region, workload)
-            / ((nodes_per_region - 1) * machine.cpu_cores) as f64,
+            / ((nodes_per_region - 1) * machine.cpu_cores.min(USEFUL_CORES_MAX)) as f64,
         cache_bytes_per_node: session_bytes(SESSION_MEMORY_OVERHEAD_BYTES)
             .saturating_add(list_bytes(REPLICAS_PER_REGION + extra_list_copies)),
         tombstone_memory_bytes_per_node: tombstone_bytes(TOMBSTONE_MEMORY_BYTES),
@@ -197,6 +204,17 @@ mod tests {
             by_cpu.nodes_per_region > 5 && by_cpu.cpu_utilization_with_one_node_down <= 0.6,
             "{by_cpu:?}"
         );
+    }
+
+    #[test]
+    fn very_large_machines_replace_no_nodes() {
+        let workload = three_region_workload(100_000, 2_000_000, 100);
+        let machine = |cpu_cores| MachineSpec { cpu_cores, ..MACHINE };
+        assert_eq!(
+            estimate_smallest_cluster(&workload, &machine(64)),
+            estimate_smallest_cluster(&workload, &machine(8))
+        );
+        assert!(!estimate_for_node_count(3, &workload, &machine(64)).fits(&machine(64)));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table, format_byte_size};
 
 use self::estimate::{
-    ExpectedWorkload, MachineSpec, REPLICAS_PER_REGION, RequestRates, SizingEstimate,
+    ExpectedWorkload, MachineSpec, REPLICAS_PER_REGION, RequestRates, SizingEstimate, USEFUL_CORES_MAX,
     estimate_for_node_count, estimate_smallest_cluster,
 };
 use self::unit_costs::{GRPC_COSTS, HTTP_COSTS, REDIS_COSTS};
@@ -32,6 +32,12 @@ const RECORD_DAYS_PER_REDIS_LOGOUT: u64 = 90;
 
 /// Prints how many nodes each region needs for a workload, and their estimated resource usage.
 pub(crate) fn run(args: &SizeArgs, output: &Output) -> Result<(), CliError> {
+    if args.users.is_some_and(|users| users > args.sessions) {
+        return Err(CliError::Usage("--users counts sessions, so it cannot exceed --sessions".to_owned()));
+    }
+    if args.refreshes > 0 && !matches!(args.protocol, ClientProtocol::Redis) {
+        return Err(CliError::Usage("--refreshes needs --protocol redis".to_owned()));
+    }
     let region_count = u64::from(args.regions);
     let reads_per_s =
         args.reads.unwrap_or((args.sessions / region_count).div_ceil(SECONDS_BETWEEN_SESSION_READS_DEFAULT));
@@ -44,7 +50,7 @@ pub(crate) fn run(args: &SizeArgs, output: &Output) -> Result<(), CliError> {
     let workload = ExpectedWorkload {
         session_count: args.sessions,
         bytes_per_session: args.session_bytes,
-        user_count: args.users.unwrap_or(args.sessions).min(args.sessions),
+        user_count: args.users.unwrap_or(args.sessions),
         has_session_limit: args.session_limit,
         tombstone_count: args.tombstones.unwrap_or_else(|| estimate_tombstone_count(args)),
         request_costs,
@@ -69,6 +75,14 @@ pub(crate) fn run(args: &SizeArgs, output: &Output) -> Result<(), CliError> {
         )
     })?;
     output.print_table(&build_estimate_table(&estimate, &workload, &machine));
+    if machine.cpu_cores > USEFUL_CORES_MAX {
+        output.print_note(format!("the estimate counts only {USEFUL_CORES_MAX} cores per node"));
+    }
+    if !estimate.fits(&machine) {
+        output.print_note(
+            "these nodes lack CPU or memory for this workload; omit --nodes to get a recommendation",
+        );
+    }
     let SizingEstimate {
         nodes_per_region,
         cpu_utilization_with_one_node_down,
