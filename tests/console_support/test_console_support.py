@@ -119,16 +119,26 @@ def test_redis_sessions_are_found_and_ended(cluster, console):
     expect_everywhere(cluster, "fay", "flushed", "console", "redis.del", namespace="redis")
 
 
-def test_pages_cover_all_sessions_and_pruning_keeps_the_newest(cluster, console):
-    ids = [log_in(cluster, "gus", options={}) for _ in range(66)]
+@pytest.mark.parametrize(("namespace", "policy", "kept"), [(NAMESPACE, {}, 66), ("limited", {"sessionsMax": 99}, 18)])
+def test_pages_cover_all_sessions_and_pruning_keeps_the_newest(cluster, console, namespace, policy, kept):
+    """With a limit, the list is one record, whose 65th removal prunes all but 16 of the earlier ones."""
+
+    def read_pages():
+        return [console.sessions("gus", namespace, offset=offset) for offset in range(0, 100, 20)]
+
+    def has_history():
+        return [it.get("reason") for page in read_pages() for it in page] == ["logout"] * kept
+
+    if policy:
+        call(cluster, f"{DIRECTORY}/SetPolicy", namespace=namespace, policy=policy, options=EVERY_REPLICA)
+    ids = [log_in(cluster, "gus", namespace=namespace, options={}) for _ in range(66)]
     cluster.settle()
-    pages = [console.sessions("gus", offset=offset) for offset in range(0, 100, 20)]
+    pages = read_pages()
     assert [len(page) for page in pages] == [20, 20, 20, 6, 0]
     assert len({it["reference"] for page in pages for it in page}) == len(ids)
     for session_id in ids:
-        cluster.call("us", "Revoke", sessionId=session_id, reason="logout")
-    # The 65th removal prunes all but 16 of the earlier ones.
-    expect_everywhere(cluster, "gus", *["logout"] * 18)
+        cluster.call("us", "Revoke", namespace=namespace, sessionId=session_id, reason="logout")
+    wait_until("the history has the logouts", has_history)
 
 
 def test_logout_during_a_network_partition(cluster, console):

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 from tests.backup.sites import Sites
-from tests.erasure.markers import CONFIG, ERASURES, EVERY_REPLICA, Api, markers, stage_of
+from tests.erasure.markers import CONFIG, DIRECTORY, ERASURES, EVERY_REPLICA, Api, markers, stage_of
 from tests.support.cluster import NAMESPACE, Cluster
 from tests.support.polling import wait_until
 from tests.support.protos import SESSIONS, GrpcClient
@@ -120,6 +120,8 @@ def test_records_of_the_previous_period(binaries, tmp_path, stack):
     shim = Shim(tmp_path / "faults")
     node.launcher = shim.launcher
     api = Api(cluster.start(CONFIG + SHORT_AGE), node)
+    # With a limit, session lists are in the records of a period too.
+    api.call(f"{DIRECTORY}/SetPolicy", policy={"sessionsMax": 99})
     api.plant("ada")
     api.plant("bob")
     # A period has 100 days, but a node does not start after 90 days without use.
