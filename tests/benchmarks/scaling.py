@@ -4,7 +4,7 @@ Usage: python3 -m tests.benchmarks.scaling BIN_DIR [PICTURE.svg]
 
 Needs root, and `sojourn-site-load` in BIN_DIR. The quotas are small, so that all nodes and their clients fit on two
 cores. The nodes' clocks are slowed down to match, or heartbeats would use half of a quota. Throughput is the number of
-requests per CPU second of the busiest node.
+requests per second of those clocks.
 """
 
 import json
@@ -12,7 +12,9 @@ import shutil
 import sys
 import tempfile
 from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, redirect_stdout
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -26,16 +28,15 @@ from tests.support.node_package import install_package
 from tests.support.processes import run
 
 NODE_COUNTS = (3, 6, 12)
-SLOWDOWN = 12
+SLOWDOWN = 24
 WORKERS_PER_NODE = 128
 USERS = 8_000
-TURNS = 5
-TURN_SECONDS = 4
+SECONDS = 40
 NATIVE_MIX = {"read": 78, "update": 16, "login": 4, "logout": 2}
 REDIS_MIX = {"read": 50, "refresh": 38, "update": 8, "login": 3, "logout": 1}
 # A node on a machine with one core has one worker thread. Former replicas must not keep their partitions.
 LAUNCHER = ["env", "TOKIO_WORKER_THREADS=1"]
-# Each turn must be followed by a checkpoint.
+# A measurement must include checkpoints.
 CONFIG = "replication.release_after_ms = 1000\nengine.checkpoint_interval_ms = 500"
 
 
@@ -90,26 +91,21 @@ def start_loads(
     return loads
 
 
-def measure(loads: Sequence[Load], mix: Mapping[str, int], turns: int = TURNS) -> list[Result]:
-    """Short turns expose all regions to the same machine noise. The time between turns counts too."""
+def measure(loads: Sequence[Load], mix: Mapping[str, int], seconds: int = SECONDS) -> list[Result]:
+    """The regions run at the same time. A large one would otherwise run on a busier machine, whose cores are slower."""
 
-    def run_turn(load: Load) -> int:
-        result = load.run(TURN_SECONDS, workers=WORKERS_PER_NODE * len(load.cluster.nodes), mix=mix)
-        return result.outcomes.total() - sum(result.failures().values())
+    def measure_region(load: Load) -> Result:
+        pids = [node.process.pid for node in load.cluster.nodes]
+        run_load = partial(load.run, workers=WORKERS_PER_NODE * len(pids), mix=mix, timeout_s=SLOWDOWN)
+        # The first phase opens the connections.
+        run_load(seconds // 5)
+        before = cpu_us(pids)
+        result = run_load(seconds)
+        served = result.outcomes.total() - sum(result.failures().values())
+        return Result(result.goodput * SLOWDOWN, (cpu_us(pids) - before) / served)
 
-    def read_cpu_us() -> list[list[float]]:
-        return [[cpu_us([node.process.pid]) for node in load.cluster.nodes] for load in loads]
-
-    # The first turn opens the connections.
-    for load in loads:
-        run_turn(load)
-    before = read_cpu_us()
-    served = [sum(counts) for counts in zip(*([run_turn(load) for load in loads] for _ in range(turns)), strict=True)]
-    results = []
-    for count, starts, ends in zip(served, before, read_cpu_us(), strict=True):
-        used = [end - start for start, end in zip(starts, ends, strict=True)]
-        results.append(Result(count / max(used) * 1e6, sum(used) / count))
-    return results
+    with ThreadPoolExecutor(len(loads)) as threads:
+        return list(threads.map(measure_region, loads))
 
 
 def predict_cpu_us(binaries: Path, client: Client, node_count: int) -> float:

@@ -92,9 +92,11 @@ class Load:
         workers: int = CAPACITY_WORKERS[0],
         mix: Mapping[str, int] = SITE,
         logouts: bool = False,
+        timeout_s: int = 2,
     ) -> Result:
         """Without a rate, each worker sends requests back to back. Without workers, any number are in flight."""
         phase = {"Rate": rate, "Seconds": seconds, "Workers": workers, "Mix": mix, "Logouts": logouts}
+        phase["TimeoutSeconds"] = timeout_s
         printed = json.loads(exchange_line(self.process, json.dumps(phase), seconds + DEADLINE_S))
         self.logged_out += printed["LoggedOut"]
         self.unconfirmed_logouts += printed["Unconfirmed"]

@@ -31,7 +31,12 @@ type Phase struct {
 	// The weight of each operation.
 	Mix map[string]int
 	// Whether a separate client logs sessions out meanwhile, without retries.
-	Logouts bool
+	Logouts        bool
+	TimeoutSeconds int
+}
+
+func (phase Phase) timeout() time.Duration {
+	return time.Duration(phase.TimeoutSeconds) * time.Second
 }
 
 type Result struct {

@@ -8,7 +8,6 @@ import (
 )
 
 const (
-	timeout        = 2 * time.Second
 	logoutTimeout  = 10 * time.Second
 	logoutInterval = 200 * time.Millisecond
 	// A request that finds no free connection for this long fails unsent.
@@ -101,13 +100,13 @@ func (p *phaseState) offer(phase Phase, end time.Time) (unsent int) {
 			release()
 			continue
 		}
-		p.send(worker, operations[rand.IntN(len(operations))], due.Add(timeout), release)
+		p.send(worker, operations[rand.IntN(len(operations))], due.Add(phase.timeout()), release)
 	}
 	return unsent
 }
 
 // result returns false while a request can still succeed. A pipeline may respond long after that.
-func (p *phaseState) result(sinceLastRequest time.Duration) (Result, bool) {
+func (p *phaseState) result(sinceLastRequest, timeout time.Duration) (Result, bool) {
 	p.mutex.Lock()
 	defer p.mutex.Unlock()
 	outcomes := map[string]int{}
@@ -141,7 +140,7 @@ func runPhase(g *generator, phase Phase) Result {
 	unsent := p.offer(phase, end)
 	<-logoutsSent
 	for stopped := time.Now(); ; time.Sleep(time.Millisecond) {
-		if result, isFinal := p.result(time.Since(stopped)); isFinal {
+		if result, isFinal := p.result(time.Since(stopped), phase.timeout()); isFinal {
 			if unsent > 0 {
 				result.Outcomes["any unsent"] = unsent
 			}

@@ -17,6 +17,7 @@ use sojourn_client::{Auth, Changes, Client, ClientConfig, Error, SessionId, TlsC
 
 const NAMESPACE: &str = "shop";
 const LIFETIME_MS: u64 = 24 * 3_600_000;
+const TIMEOUT_MS: u32 = 24_000;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -95,8 +96,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let [ca, certificate, key] =
         ["ca.pem", "client.pem", "client.key"].map(|name| target.certificates.join(name));
     let endpoints = target.ports.iter().map(|port| format!("127.0.0.1:{port}"));
-    let config =
+    let mut config =
         ClientConfig::new(endpoints, target.cluster_id, TlsConfig::from_files(&ca, &certificate, &key)?);
+    // The nodes' clocks are slowed down.
+    (config.attempt_timeout_ms, config.request_timeout_ms) = (TIMEOUT_MS, TIMEOUT_MS);
     let client = Client::connect(config).await?;
     let cart = "x".repeat(target.value_bytes);
     let site = Site { client, cart, sessions: Mutex::default(), leaving: Mutex::default() };
