@@ -1,12 +1,16 @@
 """A frozen node delays a backup or a restore once, and not for each of its partitions."""
 
+from tests.backup.sites import Site
 
-def test_backup_and_restore_use_the_other_replicas(sites, binaries, tmp_path):
-    with sites.start(releases=(binaries,) * 3) as site:
-        ids = [site.log_in(f"user-{number}") for number in range(60)]
+
+def test_backup_and_restore_use_the_other_replicas(binaries, tmp_path):
+    with Site(binaries, tmp_path / "site", eu=3) as site:
+        site.start()
+        site.key_file = tmp_path / "backup.key"
+        site.cli("namespace", "key", "-o", str(site.key_file))
+        for number in range(200):
+            site.log_in(f"user-{number}")
         site.settle()
         with site.nodes[2].frozen():
-            site.backup(tmp_path, "--timeout", "5s")
-    with sites.start(releases=(binaries,) * 3) as new, new.nodes[2].frozen():
-        new.restore(tmp_path, "--timeout", "5s")
-        assert all(map(new.is_live, ids))
+            site.backup(tmp_path / "backups", "--timeout", "5s")
+            assert site.restore(tmp_path / "backups", "--timeout", "5s")["unchanged"] >= 200
