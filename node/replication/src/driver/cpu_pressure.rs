@@ -15,14 +15,19 @@ const ADJUSTMENT_INTERVAL: Duration = Duration::from_millis(100);
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// Something else may be using the CPU, and a starting node cannot serve until its region has caught up.
 const PAUSE_MAX: Duration = Duration::from_millis(40);
-/// Rounding alone makes a timer up to 2 ms late.
-const SEND_DELAY_MIN: Duration = Duration::from_millis(3);
-/// One timer that is this late must not raise an idle node's mean to the minimum.
-const SEND_DELAY_MAX: Duration = Duration::from_millis(7);
+/// Rounding alone makes timers about 1 ms late.
+const SATURATED_LATENESS_MIN: Duration = Duration::from_millis(2);
+/// Limits each sample, so that one pause does not look like saturation.
+const LATENESS_SAMPLE_MAX: Duration = Duration::from_millis(4);
+/// Messages that are further apart would gain little from waiting for each other.
+const MESSAGE_INTERVAL_MAX: Duration = Duration::from_millis(2);
 
 #[derive(Default)]
 pub(super) struct CpuPressure {
     mean_lateness: Duration,
+    /// The messages since `adjusted_at`.
+    message_count: u32,
+    has_frequent_messages: bool,
     busy_until: Duration,
     adjusted_at: Duration,
     /// The time between two parts of remote entries, over all links.
@@ -33,12 +38,14 @@ pub(super) struct CpuPressure {
 impl CpuPressure {
     /// Returns whether the node is busy.
     pub(super) fn record_tick(&mut self, lateness: Duration, lease_delay: Duration, now: Duration) -> bool {
-        self.mean_lateness = (self.mean_lateness * 3 + lateness.min(SEND_DELAY_MAX)) / 4;
+        self.mean_lateness = (self.mean_lateness * 3 + lateness.min(LATENESS_SAMPLE_MAX)) / 4;
         if lateness >= BUSY_LATENESS_MIN {
             self.busy_until = now + BUSY_DURATION;
         }
         let is_busy = now < self.busy_until;
         if now >= self.adjusted_at + ADJUSTMENT_INTERVAL {
+            self.has_frequent_messages =
+                MESSAGE_INTERVAL_MAX * std::mem::take(&mut self.message_count) >= now - self.adjusted_at;
             self.adjusted_at = now;
             self.pause = match is_busy {
                 true if lease_delay > LEASE_DELAY_TARGET => (self.pause * 2).clamp(FIRST_PAUSE, PAUSE_MAX),
@@ -49,9 +56,14 @@ impl CpuPressure {
         is_busy
     }
 
-    /// Returns how long to collect messages before sending them. That is as long as a task waits for the CPU anyway.
+    pub(super) fn record_message(&mut self) {
+        self.message_count = self.message_count.saturating_add(1);
+    }
+
+    /// Returns how long to collect messages before sending them. On average, one then waits as long as a task does anyway.
     pub(super) fn send_delay(&self) -> Option<Duration> {
-        Some(self.mean_lateness).filter(|delay| *delay >= SEND_DELAY_MIN)
+        (self.has_frequent_messages && self.mean_lateness >= SATURATED_LATENESS_MIN)
+            .then_some(2 * self.mean_lateness)
     }
 
     /// Returns when a link that has just applied a part may apply its next one.
@@ -69,17 +81,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_wait_only_while_timers_keep_being_late() {
+    fn only_frequent_messages_wait_and_only_while_timers_keep_being_late() {
         let mut pressure = CpuPressure::default();
-        let mut delay_ms_after = |ticks, lateness_ms| {
+        let mut now = Duration::ZERO;
+        let mut delay_ms_after = |ticks, lateness_ms, messages_per_tick| {
             for _ in 0..ticks {
-                pressure.record_tick(Duration::from_millis(lateness_ms), Duration::ZERO, Duration::ZERO);
+                now += ADJUSTMENT_INTERVAL;
+                (0..messages_per_tick).for_each(|_| pressure.record_message());
+                pressure.record_tick(Duration::from_millis(lateness_ms), Duration::ZERO, now);
             }
             pressure.send_delay().map(|delay| delay.as_millis())
         };
-        assert_eq!([delay_ms_after(50, 1), delay_ms_after(1, 900)], [None, None]);
-        assert_eq!([delay_ms_after(9, 5), delay_ms_after(9, 900)], [Some(4), Some(6)]);
-        assert_eq!(delay_ms_after(4, 1), None);
+        assert_eq!([delay_ms_after(50, 1, 99), delay_ms_after(1, 900, 99)], [None, None]);
+        assert_eq!([delay_ms_after(9, 3, 99), delay_ms_after(9, 900, 99)], [Some(5), Some(7)]);
+        assert_eq!([delay_ms_after(1, 900, 9), delay_ms_after(4, 1, 99)], [None, None]);
     }
 
     #[test]

@@ -35,6 +35,7 @@ impl ReplicationDriverState {
         // Leases must not lapse, and a commit holds locks.
         let is_urgent = matches!(outgoing, PeerSendQueueItem::Region(_) | PeerSendQueueItem::Commit(_));
         self.enqueue_with_next_message(to, outgoing);
+        self.cpu_pressure.record_message();
         if is_urgent || self.cpu_pressure.send_delay().is_none() {
             self.release_held_messages(to);
         } else if self.peers_with_paced_messages.insert(to) && self.peers_with_paced_messages.len() == 1 {
