@@ -103,6 +103,8 @@ export class Endpoint {
     } catch (cause) {
       if (exchange.wasConnectionStale) return this.fetch(path, timeoutMs, access);
       return { errorCode: (cause as NodeJS.ErrnoException).code };
+    } finally {
+      this.#queue.flushIfIdle();
     }
   }
 
