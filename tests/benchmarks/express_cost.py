@@ -3,7 +3,8 @@
 Usage: python3 -m tests.benchmarks.express_cost BIN_DIR
 
 The total covers the application and all three servers. It is counted until they are idle again, so it includes
-checkpoints. Every session has a user. Each turn measures both stores, and a ratio is the median of the turns' ratios.
+checkpoints, but not what idle servers use during that wait. Every session has a user. Each turn measures both stores,
+and a ratio is the median of the turns' ratios.
 """
 
 import argparse
@@ -12,6 +13,7 @@ import re
 import shutil
 import statistics
 import tempfile
+import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -57,6 +59,7 @@ class Cost(NamedTuple):
 
 
 LOADS = [Load("read", 32), Load("write", 32), Load("write", 1)]
+IDLE_SECONDS = 3
 
 
 def start_sojourn(stack: ExitStack, binaries: Path, directory: Path) -> Store:
@@ -107,14 +110,23 @@ def warm_up(site: Site, page: str, count: int) -> None:
     wait_until_idle(site.store.nodes, site.store.pids)
 
 
+def measure_idle_us_per_s(store: Store) -> float:
+    before = cpu_us(store.pids)
+    time.sleep(IDLE_SECONDS)
+    return (cpu_us(store.pids) - before) / IDLE_SECONDS
+
+
 def measure(site: Site, load: Load, seconds: int) -> Cost:
     store = site.store
     application_before = cpu_us([site.pid])
     servers_before = cpu_us(store.pids)
     pages = request_pages(site, load, seconds)
+    finished_s = time.monotonic()
     wait_until_idle(store.nodes, store.pids)
+    waited_s = time.monotonic() - finished_s
     application = (cpu_us([site.pid]) - application_before) / pages
-    servers = (cpu_us(store.pids) - servers_before) / pages
+    servers_us = cpu_us(store.pids) - servers_before
+    servers = (servers_us - waited_s * measure_idle_us_per_s(store)) / pages
     return Cost(application, servers, application + servers)
 
 

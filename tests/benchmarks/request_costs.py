@@ -24,8 +24,9 @@ def main(binaries: Path, directory: Path) -> None:
         small = start_loads(stack, binaries, directory, REPLICAS, clients, USERS)
         large = start_loads(stack, binaries, directory, LARGE_REGION_NODES, clients)
         for name, client in clients.items():
-            mixed, spread = (it.cpu_us_per_request for it in measure([small[name], large[name]], client.mix))
-            costs = {it: measure([small[name]], {it: 1}, seconds=5)[0].cpu_us_per_request for it in client.mix}
+            mixed, spread = (it.cpu_us_per_request for it in measure([small[name], large[name]], client, seconds=30))
+            alone = {it: measure([small[name]], client._replace(mix={it: 1}), seconds=6) for it in client.mix}
+            costs = {it: result.cpu_us_per_request for it, (result,) in alone.items()}
             unmixed = sum(costs[it] * weight for it, weight in client.mix.items()) / sum(client.mix.values())
             costs["mixing"] = mixed - unmixed
             costs["spreading"] = (spread - mixed) / (1 - REPLICAS / LARGE_REGION_NODES)

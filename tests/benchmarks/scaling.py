@@ -8,6 +8,7 @@ requests per second of those clocks.
 """
 
 import json
+import os
 import shutil
 import sys
 import tempfile
@@ -28,10 +29,14 @@ from tests.support.node_package import install_package
 from tests.support.processes import run
 
 NODE_COUNTS = (3, 6, 12)
-SLOWDOWN = 24
-WORKERS_PER_NODE = 128
+SLOWDOWN = 32
+# On a virtual machine, waking a process on another core can cost more than a request, so all nodes share one.
+NODE_CORE, CLIENT_CORE = sorted(os.sched_getaffinity(0))[:2]
+# A node runs for this long at a time. In shorter periods, it would mostly refill the CPU's caches.
+RUN_US = 4_000
+LOGIN_WORKERS = 384
 USERS = 8_000
-SECONDS = 40
+SECONDS = 36
 NATIVE_MIX = {"read": 78, "update": 16, "login": 4, "logout": 2}
 REDIS_MIX = {"read": 50, "refresh": 38, "update": 8, "login": 3, "logout": 1}
 # A node on a machine with one core has one worker thread. Former replicas must not keep their partitions.
@@ -46,6 +51,8 @@ class Client(NamedTuple):
     command: Sequence[object] = ()
     # Whether its timers affect its batches, so that it needs the nodes' clock.
     uses_timers: bool = False
+    # With fewer, round trips would limit the throughput before the CPU does.
+    workers_per_node: int = 384
 
 
 class Result(NamedTuple):
@@ -59,10 +66,15 @@ def list_clients(binaries: Path, directory: Path) -> dict[str, Client]:
     application.mkdir()
     script = shutil.copy(Path(__file__).with_name("site_load.mjs"), install_package(application))
     return {
-        "Node.js package": Client("http", NATIVE_MIX, ["node", script], uses_timers=True),
+        # More workers lower the throughput of three nodes, which would flatter the larger regions.
+        "Node.js package": Client("http", NATIVE_MIX, ["node", script], uses_timers=True, workers_per_node=128),
         "Rust client": Client("grpc", NATIVE_MIX, [binaries / "sojourn-site-load"]),
         "Redis clients": Client("redis", REDIS_MIX),
     }
+
+
+def pin(pid: int, core: int) -> None:
+    run("taskset", "--all-tasks", "--pid", "--cpu-list", core, pid)
 
 
 def start_loads(
@@ -84,21 +96,23 @@ def start_loads(
         for name, it in clients.items()
     }
     for load in loads.values():
-        load.log_in(users, workers=WORKERS_PER_NODE * 3)
+        load.log_in(users, workers=LOGIN_WORKERS)
+        pin(load.process.pid, CLIENT_CORE)
     clock.slow_down(SLOWDOWN)
     for node in cluster.nodes:
-        stack.enter_context(cpu_quota(node.process.pid, 1 / SLOWDOWN))
+        pin(node.process.pid, NODE_CORE)
+        stack.enter_context(cpu_quota(node.process.pid, 1 / SLOWDOWN, RUN_US * SLOWDOWN))
     return loads
 
 
-def measure(loads: Sequence[Load], mix: Mapping[str, int], seconds: int = SECONDS) -> list[Result]:
+def measure(loads: Sequence[Load], client: Client, seconds: int = SECONDS) -> list[Result]:
     """The regions run at the same time. A large one would otherwise run on a busier machine, whose cores are slower."""
 
     def measure_region(load: Load) -> Result:
         pids = [node.process.pid for node in load.cluster.nodes]
-        run_load = partial(load.run, workers=WORKERS_PER_NODE * len(pids), mix=mix, timeout_s=SLOWDOWN)
+        run_load = partial(load.run, workers=client.workers_per_node * len(pids), mix=client.mix, timeout_s=SLOWDOWN)
         # The first phase opens the connections.
-        run_load(seconds // 5)
+        run_load(seconds // 3)
         before = cpu_us(pids)
         result = run_load(seconds)
         served = result.outcomes.total() - sum(result.failures().values())
@@ -123,7 +137,7 @@ def main(binaries: Path, directory: Path, picture: str | None) -> None:
     # The load generator's progress is not part of the result.
     with redirect_stdout(sys.stderr), ExitStack() as stack:
         regions = [start_loads(stack, binaries, directory, count, clients) for count in NODE_COUNTS]
-        results = {name: measure([loads[name] for loads in regions], it.mix) for name, it in clients.items()}
+        results = {name: measure([loads[name] for loads in regions], it) for name, it in clients.items()}
     print("| Client | 3 nodes | 6 nodes | 12 nodes | 6 / 3 | 12 / 6 |")
     curves = {
         name: list(zip(NODE_COUNTS, (it.requests_per_s for it in results[name]), strict=True)) for name in clients

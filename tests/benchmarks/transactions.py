@@ -1,4 +1,4 @@
-"""Compares what scripts, transactions and logouts cost a three-node region in two builds, which take turns.
+"""Compares what scripts, transactions and logouts cost a three-node region in two builds.
 
 Usage: python3 -m tests.benchmarks.transactions BIN_DIR OLD_BIN_DIR [COUNT]
 
@@ -13,6 +13,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -61,11 +62,11 @@ def read_latency_ms(ahead: list[Command], cluster: Cluster) -> float:
 
 
 def compare_in_bursts(count: int, command: Command, clusters: list[Cluster]) -> list[float]:
-    """Short turns expose both builds to the same machine noise. The time between turns counts, because checkpoints run then."""
+    """Simultaneous bursts expose both builds to the same machine noise. The pauses count, because checkpoints run then."""
     before = [region_cpu_us(cluster) for cluster in clusters]
-    for turn in range(BURSTS):
-        for cluster in clusters[:: 1 if turn % 2 else -1]:
-            send_commands(count, command, cluster)
+    with ThreadPoolExecutor() as threads:
+        for turn in range(BURSTS):
+            list(threads.map(partial(send_commands, count, command), clusters[:: 1 if turn % 2 else -1]))
     return [(region_cpu_us(it) - start) / count / BURSTS for it, start in zip(clusters, before, strict=True)]
 
 

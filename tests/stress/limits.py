@@ -15,7 +15,7 @@ PERIOD_US = 100_000
 
 
 @contextmanager
-def cpu_quota(pid: int, cores: float) -> Iterator[None]:
+def cpu_quota(pid: int, cores: float, period_us: int = PERIOD_US) -> Iterator[None]:
     """Throttles a process as Kubernetes does."""
     groups = dict(line.split(":", 2)[1:] for line in Path(f"/proc/{pid}/cgroup").read_text().splitlines())
     version_1 = next((path for controllers, path in groups.items() if "cpu" in controllers.split(",")), None)
@@ -26,7 +26,12 @@ def cpu_quota(pid: int, cores: float) -> Iterator[None]:
         pytest.skip("cannot create cgroups")
     group.mkdir()
     try:
-        (group / ("cpu.cfs_quota_us" if version_1 else "cpu.max")).write_text(str(round(cores * PERIOD_US)))
+        quota_us = round(cores * period_us)
+        if version_1:
+            (group / "cpu.cfs_period_us").write_text(str(period_us))
+            (group / "cpu.cfs_quota_us").write_text(str(quota_us))
+        else:
+            (group / "cpu.max").write_text(f"{quota_us} {period_us}")
         (group / "cgroup.procs").write_text(str(pid))
         yield
     finally:

@@ -17,7 +17,7 @@ use sojourn_client::{Auth, Changes, Client, ClientConfig, Error, SessionId, TlsC
 
 const NAMESPACE: &str = "shop";
 const LIFETIME_MS: u64 = 24 * 3_600_000;
-const TIMEOUT_MS: u32 = 24_000;
+const TIMEOUT_MS: u32 = 48_000;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
