@@ -14,31 +14,31 @@ pub(super) struct RequestCosts {
 }
 
 pub(super) const HTTP_COSTS: RequestCosts = RequestCosts {
-    read_us: 29.0,
-    refresh_us: 29.0,
-    write_us: 98.0,
-    login_us: 169.0,
-    logout_us: 149.0,
-    mixing_us: 12.0,
-    spreading_us: 17.0,
+    read_us: 42.0,
+    refresh_us: 42.0,
+    write_us: 130.0,
+    login_us: 273.0,
+    logout_us: 195.0,
+    mixing_us: 30.0,
+    spreading_us: 78.0,
 };
 pub(super) const GRPC_COSTS: RequestCosts = RequestCosts {
-    read_us: 17.0,
-    refresh_us: 17.0,
-    write_us: 31.0,
-    login_us: 121.0,
-    logout_us: 81.0,
-    mixing_us: 1.0,
-    spreading_us: 4.0,
+    read_us: 31.0,
+    refresh_us: 31.0,
+    write_us: 65.0,
+    login_us: 274.0,
+    logout_us: 236.0,
+    mixing_us: 7.0,
+    spreading_us: 0.0,
 };
 pub(super) const REDIS_COSTS: RequestCosts = RequestCosts {
-    read_us: 20.0,
-    refresh_us: 43.0,
-    write_us: 109.0,
-    login_us: 144.0,
-    logout_us: 136.0,
-    mixing_us: 0.0,
-    spreading_us: 45.0,
+    read_us: 35.0,
+    refresh_us: 61.0,
+    write_us: 122.0,
+    login_us: 207.0,
+    logout_us: 218.0,
+    mixing_us: 19.0,
+    spreading_us: 78.0,
 };
 
 /// The cost of a write in each other region. It arrives in a batch, so a pipelined `SET` stands in for it.
