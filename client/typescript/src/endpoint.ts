@@ -98,13 +98,11 @@ export class Endpoint {
     const headers = [REQUEST_ID_HEADER, requestId, ...(access === "authenticated" ? this.#authorization : [])];
     const exchange = new Exchange(this.#pool, { method: "GET", path, headers, requestId, isBackground: true });
     try {
-      const { status, text } = await exchange.run({ timeoutMs, sendTimeoutMs: timeoutMs, probing: "never" });
+      const { status, text } = await this.#run(exchange, { timeoutMs, sendTimeoutMs: timeoutMs, probing: "never" });
       return { status, body: parseObject(text) };
     } catch (cause) {
       if (exchange.wasConnectionStale) return this.fetch(path, timeoutMs, access);
       return { errorCode: (cause as NodeJS.ErrnoException).code };
-    } finally {
-      this.#queue.flushIfIdle();
     }
   }
 
@@ -119,11 +117,9 @@ export class Endpoint {
     const exchange = this.#post(attempt, "application/json", attempt.body);
     let response: HttpResponse;
     try {
-      response = await exchange.run(attempt);
+      response = await this.#run(exchange, attempt);
     } catch (cause) {
       return this.#toFailure(cause as Error, exchange);
-    } finally {
-      this.#queue.flushIfIdle();
     }
     if (response.acceptsBatches) this.#queue.allow(attempt.path);
     return this.#toOutcome(response.status, parseObject(response.text), response, exchange.isSent);
@@ -143,7 +139,7 @@ export class Endpoint {
       }
     });
     try {
-      const response = await exchange.run(first.attempt);
+      const response = await this.#run(exchange, first.attempt);
       const wasBatchRejected = isRejection(response.status);
       if (wasBatchRejected) this.#queue.pause();
       for (const { resolve } of unanswered.values()) {
@@ -153,7 +149,14 @@ export class Endpoint {
     } catch (cause) {
       for (const { resolve } of unanswered.values()) resolve(this.#toFailure(cause as Error, exchange));
     }
-    this.#queue.flushIfIdle();
+  }
+
+  async #run(exchange: Exchange, timing: Timing): Promise<HttpResponse> {
+    try {
+      return await exchange.run(timing);
+    } finally {
+      this.#queue.flushIfIdle();
+    }
   }
 
   #post(
