@@ -7,12 +7,10 @@ use std::collections::BTreeSet;
 
 use sojourn_base::status::Failure;
 use sojourn_membership::NodeState;
-use sojourn_model::command::Create;
-use sojourn_model::directory::NamespacePolicy;
 use sojourn_model::internal::scan_progress::{changes_to_report_scan, scanned_by_all_since_ms};
 use sojourn_model::session::{ReplicaId, Session, SessionLimits};
 
-use crate::coordinator::{RequestCoordinator, ResolvedWriteOptions};
+use crate::coordinator::RequestCoordinator;
 use crate::service::INTERNAL_NAMESPACE;
 
 /// The proof that all replicas have each other's writes is up to an hour old. The second hour covers clock skew.
@@ -31,13 +29,7 @@ impl RequestCoordinator {
             &self.scanning_nodes(),
         );
         let limits = SessionLimits::for_policies_and_principals().without_size_limits();
-        let create = Create {
-            changes,
-            ..NamespacePolicy::default().to_create_command(INTERNAL_NAMESPACE.into(), &limits)
-        };
-        let options =
-            ResolvedWriteOptions { session_limits: Some(limits.into()), ..ResolvedWriteOptions::default() };
-        self.upsert_principal_or_policy(key, create, options, self.default_deadline()).await.map(drop)
+        self.upsert_permanent_record(INTERNAL_NAMESPACE, key, changes, limits, self.default_deadline()).await
     }
 
     pub(super) fn apply_scan_progress(&self, record: &Session) {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_model::command::{Changes, Command, Create, Update};
+use sojourn_model::command::{Changes, Command, Update};
 use sojourn_model::directory::period::PrincipalRecordLocator;
-use sojourn_model::directory::{NamespacePolicy, Principal, SessionListEntry};
+use sojourn_model::directory::{Principal, SessionListEntry};
 use sojourn_model::internal::list_shard::shard_limits;
 use sojourn_model::session::{Key, SessionLimits, SessionView};
 
@@ -95,15 +95,14 @@ impl RequestCoordinator {
         }
         // A shard does not expire. It is collected once it has no entries.
         let limits = shard_limits(self.partition_count);
-        let create = Create {
+        self.upsert_permanent_record(
+            list.namespace,
+            self.shard_key(list, session_key),
             changes,
-            ..NamespacePolicy::default().to_create_command(list.namespace.into(), &limits)
-        };
-        let options =
-            ResolvedWriteOptions { session_limits: Some(limits.into()), ..ResolvedWriteOptions::default() };
-        self.upsert_principal_or_policy(self.shard_key(list, session_key), create, options, deadline)
-            .await
-            .map(drop)
+            limits,
+            deadline,
+        )
+        .await
     }
 
     /// Removes entries from the global records of all periods, and from this node's shards. The other shards lose

@@ -2,6 +2,7 @@
 
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::{Changes, Command, Create, Update};
+use sojourn_model::directory::NamespacePolicy;
 use sojourn_model::directory::period::PRINCIPAL_RECORD_TIME_BUCKET_MS;
 use sojourn_model::session::{Key, Session, SessionIdSecretHash, SessionLimits};
 use sojourn_storage::engine::CommittedWrite;
@@ -63,6 +64,22 @@ impl RequestCoordinator {
             changes,
         };
         self.upsert_principal_or_policy(key, create, options, deadline).await
+    }
+
+    /// Writes to a record that does not expire, and that has `limits` instead of those of its namespace.
+    pub(in crate::coordinator) async fn upsert_permanent_record(
+        &self,
+        namespace: &str,
+        key: Key,
+        changes: Changes,
+        limits: SessionLimits,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let create =
+            Create { changes, ..NamespacePolicy::default().to_create_command(namespace.into(), &limits) };
+        let options =
+            ResolvedWriteOptions { session_limits: Some(limits.into()), ..ResolvedWriteOptions::default() };
+        self.upsert_principal_or_policy(key, create, options, deadline).await.map(drop)
     }
 
     /// Updates a user record or a namespace policy, or creates it if it does not exist.
