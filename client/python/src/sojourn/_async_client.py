@@ -76,7 +76,7 @@ class AsyncClient(ClientCore[_TransportByLoop]):
         # Importing aiohttp takes tenths of a second, which users of the blocking client should not pay.
         from ._aiohttp import AsyncTransport
 
-        # The router uses urllib3, which may turn off a context's host name check in favor of its own.
+        # The router uses urllib3, which may disable a context's host name check and verify the name itself.
         network = replace(self._network, tls=self._create_tls_context())
         self._create_transport = functools.partial(AsyncTransport, network)
         return ProcessLocal(dict)

@@ -222,7 +222,7 @@ impl RequestCoordinator {
     async fn scan_partition(&self, partition: Partition, scan: &mut Scan) -> Result<(), Failure> {
         let mut after = None;
         scan.may_ask_all_replicas = true;
-        // Every node reads the global lists, because it knows only the sessions of its own partitions.
+        // Every node reads the global lists, because each can check only the sessions that it stores.
         let is_global = partition == self.policy_and_principal_partition();
         while let Some(rank) = self.rank_in_region(partition)
             && if is_global { scan.tidies_lists } else { rank == 0 || scan.applies_expired_logouts }
