@@ -13,7 +13,7 @@ use sojourn_service::service::keys::{
 use crate::client::{ClientContext, WatchedKeyVersions};
 use crate::commands::{Args, KeyCommand, KeyCommandReply};
 use crate::error::{CommandResult, fail_with_reply};
-use crate::keyspace::{CommitEffects, MemberScope, ShardId, Shards, Transaction};
+use crate::keyspace::{CommitEffects, LEVELS_BELOW_ROOT, MemberScope, ShardId, Shards, Transaction};
 use crate::protocol::Reply;
 use crate::script::ScriptExecutionPermit;
 
@@ -63,14 +63,21 @@ impl<'a> ShardedCommand<'a> {
         client.run_transaction(permit, names, (this.access(), None), &WatchedKeyVersions::new(), run).await
     }
 
-    /// Reads the shards in the command's scope, level by level, and returns their number.
+    /// Reads the shards in the command's scope and the path to another member, level by level. Returns their number.
     async fn read_shards(&mut self) -> CommandResult<usize> {
         let server = &self.client.server_state;
         self.shards.add_snapshot(ROOT, Some(&self.root.record))?;
         let mut count = 0;
         let mut bytes = 0;
+        let mut search_steps = 0;
         loop {
             self.shards.request(ROOT, &self.scope);
+            // The transaction would search too, but with a round of locks for each level. Once the empty shards are
+            // detached, every path leads to a member.
+            if self.shards.is_complete() && search_steps < LEVELS_BELOW_ROOT {
+                self.shards.request_any_other_member(ROOT, &self.scope);
+                search_steps += 1;
+            }
             let level = self.shards.take_missing();
             if level.is_empty() {
                 return Ok(count);
@@ -123,7 +130,7 @@ impl<'a> ShardedCommand<'a> {
             (_, false) if self.script_slot.is_some() || self.are_snapshots_current().await? => None,
             _ => return Ok(None),
         };
-        if target == Some(ROOT) {
+        if target.is_some_and(|id| id == ROOT || !self.shards.keeps_a_member(id, &self.scope)) {
             return Ok(None);
         }
         let mut result = Ok(None);
@@ -154,8 +161,7 @@ impl<'a> ShardedCommand<'a> {
         let mut shards = self.shards.clone();
         if let Some((id, view)) = target {
             shards.add_writable(id, TARGET_INDEX, view)?;
-            // Only a shard that has a member before and after the write proves that the key continues to exist.
-            if shards.entry_count(id) <= usize::from(matches!(self.scope, MemberScope::Removal(_))) {
+            if !shards.keeps_a_member(id, &self.scope) {
                 return Ok(None);
             }
         }

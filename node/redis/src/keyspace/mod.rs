@@ -45,7 +45,8 @@ pub(super) use principal::{Encoding, FIBER_USER_PATHS, StoredUser};
 pub use principal_index::is_principal_index;
 pub(super) use read_history::RecentlyReadKeys;
 pub(super) use shards::{
-    MemberScope, ScoreRange, ShardId, Shards, VacantChild, is_vacant_shard, plan_detachment,
+    LEVELS_BELOW_ROOT, MemberScope, ScoreRange, ShardId, Shards, VacantChild, is_vacant_shard,
+    plan_detachment,
 };
 pub(super) use spring::{is_expiration_set, is_expiry_trigger, is_logout_field, is_spring_session};
 pub(super) use user::read_user;

@@ -71,7 +71,7 @@ impl Shard {
         Some(self.branches.first()?.child_for(member)).filter(|child| self.is_attached(*child))
     }
 
-    fn attached_children(&self) -> impl Iterator<Item = ShardId> {
+    pub(super) fn attached_children(&self) -> impl Iterator<Item = ShardId> {
         self.branches.iter().flat_map(|branch| branch.children()).filter(|child| self.is_attached(*child))
     }
 

@@ -22,6 +22,7 @@ use sojourn_service::service::keys::RedisKeyView;
 pub(crate) use self::links::{VacantChild, is_vacant_shard, plan_detachment};
 use self::record::Shard;
 pub(crate) use self::record::{CollectionKind, Entry, ShardId};
+pub(crate) use self::write::LEVELS_BELOW_ROOT;
 pub(super) use self::write::needs_placement;
 use super::{KeyContent, KeyInTransaction};
 
@@ -49,6 +50,11 @@ impl MemberScope<'_> {
             Self::Removal(members) => Some(members),
             Self::Scores(_) | Self::All => None,
         }
+    }
+
+    fn removed_members(&self) -> BTreeSet<&[u8]> {
+        let members = if let Self::Removal(members) = self { *members } else { &[] };
+        members.iter().copied().collect()
     }
 }
 
@@ -89,11 +95,13 @@ impl Shards {
         self.loaded.iter().map(|(id, shard)| (*id, shard.record.as_ref()))
     }
 
-    pub(crate) fn entry_count(&self, id: ShardId) -> usize {
-        self.loaded.get(&id).map_or(0, |shard| shard.entries.len())
+    /// Returns whether a shard has a member before and after a write to one, which proves that the key continues to exist.
+    pub(crate) fn keeps_a_member(&self, id: ShardId, scope: &MemberScope<'_>) -> bool {
+        let removals = usize::from(matches!(scope, MemberScope::Removal(_)));
+        self.loaded.get(&id).is_some_and(|shard| shard.entries.len() > removals)
     }
 
-    pub(super) fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.missing.is_empty()
     }
 
@@ -118,6 +126,18 @@ impl Shards {
         // The walk is depth-first, so the first leaf is the one under each record's first branch.
         let is_leaf = |id: &&ShardId| self.loaded[*id].attached_child_for(member).is_none();
         path.iter().find(is_holder).or_else(|| path.iter().find(is_leaf)).copied().unwrap_or(root)
+    }
+
+    /// If no loaded record shows that the key exists, marks one that may as missing. It is a child of the last loaded
+    /// parent, so that repeated calls follow one path down.
+    pub(crate) fn request_any_other_member(&mut self, root: ShardId, scope: &MemberScope<'_>) {
+        let removed = scope.removed_members();
+        let (ids, _) = self.walk(root, None);
+        let shards = || ids.iter().rev().map(|id| &self.loaded[id]);
+        if shards().flat_map(|shard| shard.entries.iter()).all(|entry| removed.contains(entry.member())) {
+            let child = shards().flat_map(Shard::attached_children).find(|id| !self.loaded.contains_key(id));
+            self.missing.extend(child);
+        }
     }
 
     /// Adds the stored members in `scope` to the content of the transaction's key with this index.
@@ -150,8 +170,7 @@ impl Shards {
         found.retain(|entry| !key.pending_changes.changed_fields_or_members.contains(entry.member()));
         found.sort_unstable_by_key(|entry| entry.sort_key());
         key.add_stored_members(kind, &found);
-        let removed = if let MemberScope::Removal(members) = scope { *members } else { &[] };
-        self.load_any_other_member(root, kind, key, &removed.iter().copied().collect());
+        self.load_any_other_member(root, kind, key, &scope.removed_members());
         Ok(())
     }
 
@@ -206,5 +225,35 @@ impl Shards {
             }
         }
         (ids, unloaded)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::record::Branch;
+    use super::*;
+
+    const ROOT: ShardId = ShardId::Root(0);
+
+    fn shard(members: &[&'static str], branch_id: Option<u128>) -> Shard {
+        let kind = CollectionKind::Set;
+        let entries = members.iter().map(|it| Entry::new(kind, &Bytes::from(*it), 0.0, 0)).collect();
+        let branches = branch_id.map(|id| Branch { kind, id }).into_iter().collect();
+        Shard { kind: Some(kind), entries: Arc::new(entries), branches, ..Shard::default() }
+    }
+
+    #[test]
+    fn search_follows_one_path_until_a_member_remains() {
+        let mut shards = Shards::default();
+        let mut next_after = |id, shard| {
+            shards.loaded.insert(id, shard);
+            shards.request_any_other_member(ROOT, &MemberScope::Removal(&[b"removed"]));
+            shards.take_missing().into_iter().map(|(id, _)| id).collect::<Vec<_>>()
+        };
+        assert_eq!(next_after(ROOT, shard(&["removed"], Some(0x100))), [ShardId::Child(0x100)]);
+        assert_eq!(next_after(ShardId::Child(0x100), shard(&[], Some(0x200))), [ShardId::Child(0x200)]);
+        assert_eq!(next_after(ShardId::Child(0x200), shard(&["kept"], None)), []);
     }
 }

@@ -26,7 +26,7 @@ use crate::keyspace::{KeyContent, KeyInTransaction, WritePlanner, spring};
 /// The number of members at which a record gets a branch.
 const MEMBERS_BEFORE_BRANCHING: usize = 128;
 /// The last level has 4,096 shards.
-const LEVELS_BELOW_ROOT: usize = 3;
+pub(crate) const LEVELS_BELOW_ROOT: usize = 3;
 /// With the documented 1,000,000 members, these shards are half full on average.
 const LAST_LEVEL_MEMBERS_MAX: usize = 512;
 
