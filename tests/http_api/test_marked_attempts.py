@@ -3,6 +3,7 @@
 import base64
 import json
 import secrets
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -22,12 +23,13 @@ def region(binaries, directory):
 class Page:
     """A request that has loaded a session, and saves its cart."""
 
-    def __init__(self, cluster, changes=None):
+    def __init__(self, cluster, changes=None, idle_ms=1_800_000, **fields):
         cluster.settle()
         self.cluster = cluster
-        self.changes = changes or cart("saved")
+        self.fields = {"changes": changes or cart("saved"), **fields}
         self.key = secrets.token_bytes(16)
-        created = cluster.call("eu", "Create", changes=cart("loaded"), options={"consistency": "CONSISTENCY_ALL"})
+        everywhere = {"consistency": "CONSISTENCY_ALL"}
+        created = cluster.call("eu", "Create", changes=cart("loaded"), options=everywhere, idleTimeoutMs=idle_ms)
         self.id = created["sessionId"]
         self.token = created["causalToken"]
 
@@ -40,7 +42,7 @@ class Page:
     def update(self, attempt):
         key = base64.b64encode(f"sojourn-{attempt}:".encode() + self.key).decode()
         options = {"idempotencyKey": key, "causalToken": self.token}
-        return {"namespace": NAMESPACE, "sessionId": self.id, "changes": self.changes, "options": options}
+        return {"namespace": NAMESPACE, "sessionId": self.id, "options": options, **self.fields}
 
     def save(self, node, attempt):
         return json.loads(self.call(node, "Update", **self.update(attempt)).body).get("reason", "ok")
@@ -142,6 +144,36 @@ def test_retry_of_a_removal_without_effect_does_not_undo_a_later_write(region):
     assert page.call(first, "Update", changes=later, options={"consistency": "CONSISTENCY_ALL"}).status == 200
     assert page.save(second, "retry") in ("TIMED_OUT", "ok")
     assert "theme" in json.loads(page.call(second, "Get").body)["session"]["attributes"]
+
+
+def retry_after_another_request_wrote_the_same_value(page):
+    """Returns the session before the retry, the outcome, and the session after it."""
+
+    def load():
+        return json.loads(page.call(node, "Get").body)["session"]
+
+    node = page.cluster.nodes[0]
+    assert page.call(node, "Update", changes=cart("saved"), options={"consistency": "CONSISTENCY_ALL"}).status == 200
+    return load(), page.save(node, "retry"), load()
+
+
+def test_retry_that_finds_its_values_still_touches_the_session(region):
+    page = Page(region, idle_ms=40_000, touch=True)
+    created_at = time.time()
+    wait_until("a touch is worth writing", lambda: time.time() > created_at + 2.1)
+    before, outcome, after = retry_after_another_request_wrote_the_same_value(page)
+    assert outcome == "ok" and int(after["lastSeenMs"]) > int(before["lastSeenMs"])
+
+
+def test_retry_that_finds_its_values_still_sets_its_timeout(region):
+    _, outcome, after = retry_after_another_request_wrote_the_same_value(Page(region, idleTimeoutMs=900_000))
+    assert (outcome, after["idleTimeoutMs"]) == ("ok", "900000")
+
+
+@pytest.mark.parametrize(("name", "expected"), [("theme", "ok"), ("cart", "TIMED_OUT")])
+def test_retry_that_finds_its_values_succeeds_only_if_its_conditions_are_met(region, name, expected):
+    condition = {"name": "cart", "value": {"text": "loaded"}} if name == "cart" else {"name": name}
+    assert retry_after_another_request_wrote_the_same_value(Page(region, expectedHere=[condition]))[1] == expected
 
 
 def test_first_attempt_that_a_frozen_node_reads_late_does_not_undo_a_later_write(region):

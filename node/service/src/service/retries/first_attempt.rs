@@ -6,11 +6,11 @@
 //! applied it may have restarted or handed over the partition.
 
 use bytes::Bytes;
-use sojourn_model::command::Changes;
+use sojourn_model::command::{AttributePrecondition, Update};
 use sojourn_model::internal::attempts::{
     AttributesSinceRead, FIRST_ATTEMPT_PREFIX, RETRY_PREFIX, compare_attributes,
 };
-use sojourn_model::session::{Dot, Origin, ReplicaId, Session, SessionIdSecretHash, VersionVector};
+use sojourn_model::session::{Dot, Origin, Register, ReplicaId, Session, SessionIdSecretHash, VersionVector};
 use sojourn_replication::Consistency;
 
 use super::RetryDetector;
@@ -22,7 +22,7 @@ use crate::coordinator::{CausalToken, RequestedSession, UpdateSessionRequest};
 /// An update of attributes whose idempotency key distinguishes the first attempt from retries.
 pub(super) struct MarkedOverwrite {
     is_retry: bool,
-    changes: Changes,
+    update: Update,
     /// The writes that the client's read has seen.
     read: VersionVector,
 }
@@ -43,7 +43,22 @@ impl MarkedOverwrite {
         let read = token.filter(|token| token.partition == target.partition).map(|token| token.vector);
         // A first attempt without a token is claimed, but a retry may have dropped the token of one that was not.
         let read = read.or_else(|| is_retry.then(VersionVector::new))?;
-        Some(Self { is_retry, changes: update.requested_update().changes.clone(), read })
+        let update = update.requested_update().into_owned();
+        // The record cannot show whether an attempt has set a timeout that another request then replaced.
+        update.idle_timeout_ms.is_none().then_some(Self { is_retry, update, read })
+    }
+
+    /// Returns what is left to do if the attributes are written. Another request may have written them, without a touch.
+    pub(super) fn remainder(&self) -> Update {
+        Update { touch: self.update.touch, exact_deadline: self.update.exact_deadline, ..Update::default() }
+    }
+
+    fn are_conditions_met(&self, session: &Session) -> bool {
+        let is_met = |condition: &AttributePrecondition| {
+            let stored = session.body().and_then(|body| body.attributes.get(&condition.name));
+            stored.and_then(Register::value) == condition.value.as_ref()
+        };
+        self.update.expected.iter().all(is_met)
     }
 }
 
@@ -118,7 +133,13 @@ impl RetryDetector {
                 || dot.origin.is_from_another_cluster()
                 || has_read_retired && retired.contains(dot.origin)
         };
-        compare_attributes(&session, &overwrite.changes, precedes_read)
+        match compare_attributes(&session, &overwrite.update.changes, precedes_read) {
+            // Another request may have written the same values, and made the conditions fail.
+            AttributesSinceRead::AsRequested if !overwrite.are_conditions_met(&session) => {
+                AttributesSinceRead::Changed
+            }
+            comparison => comparison,
+        }
     }
 }
 

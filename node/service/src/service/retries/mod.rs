@@ -23,11 +23,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use sojourn_base::status::Failure;
-use sojourn_model::command::Update;
 use sojourn_replication::WriteClaimHandler;
 
 use self::detector::ClaimOutcome;
 pub(super) use self::detector::RetryDetector;
+use self::first_attempt::MarkedOverwrite;
 use super::dispatch::RoutedRequest;
 use super::{SessionRequestService, SessionResponse};
 use crate::coordinator::{Deadline, RequestedSession, SessionOperation, UpdateSessionRequest};
@@ -77,7 +77,9 @@ impl SessionRequestService {
             }
             // An empty update still checks the session ID, and waits for the requested consistency level.
             (ClaimOutcome::AlreadyApplied, SessionOperation::Update(update)) => {
-                let mut empty = UpdateSessionRequest::new(Update::default(), update.options.clone());
+                let remainder = write.marked_overwrite.as_ref().map(MarkedOverwrite::remainder);
+                let mut empty =
+                    UpdateSessionRequest::new(remainder.unwrap_or_default(), update.options.clone());
                 empty.return_session = update.return_session;
                 run(&mut SessionOperation::Update(empty)).await
             }
