@@ -163,11 +163,14 @@ export function idempotencyKey(key?: string | Uint8Array): string {
   return generated;
 }
 
-/** Converts a token or reference from an earlier result. `Buffer.from` would silently skip invalid characters. */
+/** `Buffer.from` would silently skip invalid characters. */
+export function isToken(base64url: unknown): boolean {
+  return typeof base64url === "string" && /^[\w-]{2,}$/.test(base64url);
+}
+
+/** Converts a token or reference from an earlier result. */
 export function token(name: string, base64url: string): string {
-  if (typeof base64url !== "string" || !/^[\w-]{2,}$/.test(base64url)) {
-    throw new UsageError(`${name} must be the base64url text from an earlier result`);
-  }
+  if (!isToken(base64url)) throw new UsageError(`${name} must be the base64url text from an earlier result`);
   return Buffer.from(base64url, "base64url").toString("base64");
 }
 

@@ -85,7 +85,9 @@ export class Rpc {
   ): Promise<Response> {
     // On hot paths, `Object.assign` is much faster than a spread that is followed by more properties.
     const request: Request = Object.assign({}, call);
-    request.causalToken = causalToken === undefined ? undefined : encode.token("causalToken", causalToken);
+    const isIgnored = causalToken !== undefined && call.allowStale && !encode.isToken(causalToken);
+    if (isIgnored) call.onStale?.();
+    request.causalToken = causalToken === undefined || isIgnored ? undefined : encode.token("causalToken", causalToken);
     request.placement = call.isPinned ? undefined : placement;
     request.message = (token, keyPrefix) => Object.assign({}, address, call.message(token, keyPrefix));
     return this.#transport.call(request) as Promise<Response>;

@@ -10,7 +10,13 @@ import { connect, eu, fails, partitioned, us } from "./support.mjs";
 test("a malformed causal token is an error, unless stale reads are allowed", async () => {
   const { id } = await eu.create();
   await fails(eu.get(id, { causalToken: "garbage" }), InvalidRequestError, "MALFORMED_TOKEN");
-  await eu.get(id, { causalToken: "garbage", allowStale: true });
+  await assert.rejects(eu.get(id, { causalToken: "%3D" }), { name: "UsageError" });
+  for (const causalToken of ["garbage", "", "A", "AA==", "%3D"]) {
+    let isReported = false;
+    await eu.get(id, { causalToken, allowStale: true, onStale: () => (isReported = true) });
+    await eu.update(id, { set: { causalToken }, causalToken, allowStale: true });
+    assert.ok(isReported);
+  }
 });
 
 test("the client remembers the tokens of a limited number of sessions", async (t) => {
