@@ -2,7 +2,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::internal::plan::{Fault, Plan, SimulationDetailLevel};
+use crate::internal::plan::{Fault, NetworkPartitionMode, Plan, SimulationDetailLevel};
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "redis-marked-saves",
@@ -13,11 +13,12 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 const NODE_COUNT: u16 = 3;
 const FAULT_COUNT: u64 = 6;
 const TIME_BETWEEN_FAULT_STARTS_MS: u64 = 9_000;
+const CATCH_UP_DELAY_MS: u64 = 100;
 
 fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.use_one_large_and_one_small_region(NODE_COUNT, u32::from(NODE_COUNT));
-    builder.cluster_shape_mut().redis_web_users_per_region = 4;
+    builder.cluster_shape_mut().redis_web_users_per_region = 6;
     builder.add_background_workload();
     for number in 0..FAULT_COUNT {
         let start_ms = 3_000 + number * TIME_BETWEEN_FAULT_STARTS_MS;
@@ -26,6 +27,11 @@ fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
         let fault =
             if number % 3 == 2 { Fault::PowerLoss { node, torn: false } } else { Fault::Pause { node } };
         builder.begin_step_at_ms(start_ms).ending_at_ms(end_ms).inject_fault(fault);
+        // The node then reads the first attempt before it can learn of the retry.
+        if number % 3 == 0 {
+            let fault = Fault::Partition { left: vec![node], cut: NetworkPartitionMode::Hold };
+            builder.begin_step_at_ms(start_ms).ending_at_ms(end_ms + CATCH_UP_DELAY_MS).inject_fault(fault);
+        }
     }
     builder.build()
 }

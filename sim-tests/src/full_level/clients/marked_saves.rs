@@ -18,6 +18,9 @@ const ATTEMPTS_MAX: usize = 30;
 const PAGE_INTERVAL: Duration = Duration::from_millis(60);
 /// The share of first attempts whose response the client does not wait for.
 const LOST_RESPONSE_SHARE: f64 = 0.1;
+/// A later save would hide a late attempt, so the visitor pauses until the node has resumed. It first saves twice more.
+const SAVES_BEFORE_PAUSE: u64 = 2;
+const PAUSE: Duration = Duration::from_secs(7);
 
 struct Visitor {
     context: ClientContext,
@@ -25,6 +28,8 @@ struct Visitor {
     rng: StdRng,
     session_id: String,
     token: Bytes,
+    /// The save after which the visitor pauses.
+    pause_after: Option<u64>,
 }
 
 pub(super) async fn run_visitor(context: ClientContext, number: u16) -> Option<()> {
@@ -34,7 +39,8 @@ pub(super) async fn run_visitor(context: ClientContext, number: u16) -> Option<(
     let local = members.iter().filter(|node| node.region_index == context.region_index);
     let nodes: Vec<_> = local.map(|node| SingleNodeClient::new(&host, node).ok()).collect::<Option<_>>()?;
     let rng = StdRng::seed_from_u64(context.plan.seed ^ u64::from(number) << 8);
-    let mut visitor = Visitor { context, nodes, rng, session_id: String::new(), token: Bytes::new() };
+    let mut visitor =
+        Visitor { context, nodes, rng, session_id: String::new(), token: Bytes::new(), pause_after: None };
     while visitor.nodes.len() > 1 && visitor.is_running() {
         visitor.use_new_session().await;
         tokio::time::sleep(PAGE_INTERVAL).await;
@@ -56,10 +62,12 @@ impl Visitor {
         let node = self.choose_node();
         let created = self.nodes[node].create_session(NAMESPACE).await.ok()?;
         (self.session_id, self.token) = (created.session_id, created.causal_token);
+        self.pause_after = None;
         let mut number = 0;
         while self.is_running() {
             let writer = self.save(number + 1).await?;
-            tokio::time::sleep(PAGE_INTERVAL).await;
+            let is_pausing = self.pause_after.take_if(|last| *last == number + 1).is_some();
+            tokio::time::sleep(if is_pausing { PAUSE } else { PAGE_INTERVAL }).await;
             let found = self.read_elsewhere(writer).await?;
             // Two nodes have had the previous number, so no single crash can lose it.
             if found < number {
@@ -105,6 +113,7 @@ impl Visitor {
                     return Some(node);
                 }
                 Ok(_) => tokio::time::sleep(ATTEMPT_TIMEOUT).await,
+                Err(_) if attempt == 0 => _ = self.pause_after.get_or_insert(number + SAVES_BEFORE_PAUSE),
                 Err(_) => {}
             }
         }

@@ -1,4 +1,4 @@
-//! Empties a sharded set, and adds to it in another region at about the time at which its shards are detached.
+//! Empties the shards of a sorted set, and adds to it in another region at about the time at which they are detached.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -25,20 +25,22 @@ pub(super) async fn empty_and_refill_set(context: ClientContext, number: u16) ->
     let key = format!("tags-{region}-{number}");
     let mut local = connect_to_region(&context, region).await?;
     let mut remote = connect_to_region(&context, 1 - region).await?;
-    let command = |name: &str, members: Range<usize>| {
-        format!("{name} {key} {}", members.map(|member| member.to_string()).collect::<Vec<_>>().join(" "))
+    let add = |members: Range<usize>| {
+        format!("ZADD {key}{}", members.map(|member| format!(" 0 {member}")).collect::<String>())
     };
     for members in [INITIAL_MEMBERS.start..REMOVED_MEMBERS.start, REMOVED_MEMBERS] {
-        local.execute(&command("SADD", members)).await?;
+        local.execute(&add(members)).await?;
     }
-    // This command reads the shards before they are empty, so only the next one starts the cleanup.
-    local.execute(&command("SREM", REMOVED_MEMBERS)).await?;
+    // Each of these reads only one shard, so only the `ZCARD` starts the cleanup.
+    for member in REMOVED_MEMBERS {
+        local.execute(&format!("ZREM {key} {member}")).await?;
+    }
     tokio::time::sleep(REPLICATION_WAIT).await;
-    local.execute(&format!("SCARD {key}")).await?;
+    local.execute(&format!("ZCARD {key}")).await?;
     tokio::time::sleep(Duration::from_millis(rng.random_range(DETACHMENT_DELAY_MS))).await;
-    remote.execute(&command("SADD", LATE_MEMBERS)).await?;
+    remote.execute(&add(LATE_MEMBERS)).await?;
     let count = (INITIAL_MEMBERS.len() - REMOVED_MEMBERS.len() + LATE_MEMBERS.len()) as i64;
-    let expected = ExpectedRedisReply { invariant: "G6", command: format!("SCARD {key}"), count };
+    let expected = ExpectedRedisReply { invariant: "G6", command: format!("ZCARD {key}"), count };
     context.shared_state.progress.lock().expected_redis_replies.push(expected);
     Some(())
 }
