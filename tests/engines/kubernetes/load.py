@@ -15,7 +15,6 @@ from tests.support.resp import Client
 from tests.support.sandbox import Sandbox
 from tests.support.web import fetch
 
-REQUEST_INTERVAL_S = 0.03
 VISITS_PER_SESSION = 4
 
 
@@ -57,6 +56,7 @@ class Load:
 
     sandbox: Sandbox
     hosts: list[str]
+    request_interval_s: float = 0.03
     phase: str = "start"
     sessions: list[Session] = field(default_factory=list)
     requests: Counter[str] = field(default_factory=Counter)
@@ -78,7 +78,7 @@ class Load:
             thread.join()
 
     def _request(self, host: str, method: str, path: str, cookie: str = "", form: str = "") -> tuple[str, str]:
-        self._stopping.wait(REQUEST_INTERVAL_S)
+        self._stopping.wait(self.request_interval_s)
         self.requests[self.phase] += 1
         return request_page(self.sandbox, host, method, path, cookie, form)
 

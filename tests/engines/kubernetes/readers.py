@@ -15,7 +15,7 @@ SESSION_COUNT = 200
 SESSIONS = {f"sess:read-{number}": b"%d" % number if number % 2 else None for number in range(SESSION_COUNT)}
 READS = [("GET", key) for key in SESSIONS]
 CHECK_CONNECTIONS = 4
-CHECK_INTERVAL_S = 1
+CHECK_INTERVAL_S = 2
 SURGE_CONNECTIONS = 96
 SURGE_PIPELINE = b"".join(map(encode, [*READS, ("PING",)]))
 

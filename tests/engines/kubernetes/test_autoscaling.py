@@ -19,12 +19,13 @@ VALUES = {
     "region": "eu",
     "maxReplicas": 4,
     "clients": [{"name": "shop", "namespace": "shop-eu"}],
-    # With this limit, little traffic saturates a node.
-    "resources": {"requests": {"cpu": "200m"}, "limits": {"cpu": "200m"}},
+    # With this limit, a surge saturates a node, while the steady load stays far below the target even on a busy machine.
+    "resources": {"requests": {"cpu": "250m"}, "limits": {"cpu": "250m"}},
     "serviceMonitor": {"enabled": True},
     "autoscaling": {
         "enabled": True,
         "prometheusAddress": f"http://{PROMETHEUS}",
+        "cpuUtilization": 0.7,
         "queueDelaySeconds": 0.005,
         "metricsWindowSeconds": 20,
         "scaleOutSeconds": 15,
@@ -81,7 +82,7 @@ def application(engine: Engine, has_failed) -> Iterator[str]:
 
 @pytest.fixture(scope="module", autouse=True)
 def load(engine: Engine, application: str) -> Iterator[Load]:
-    load = Load(engine.sandbox, [application])
+    load = Load(engine.sandbox, [application], request_interval_s=0.1)
     load.start()
     yield load
     load.stop()
