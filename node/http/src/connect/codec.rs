@@ -1,14 +1,13 @@
 //! Converts requests from their Connect encodings to binary protobuf.
 
-use prost::Message;
-use prost_reflect::MessageDescriptor;
 use serde::de::DeserializeSeed;
 use serde_path_to_error::Track;
 use sojourn_base::status::Failure;
 
-use super::duplicate_keys::UniqueKeys;
 use super::json_error::invalid_json;
+use super::json_reader::MessageReader;
 use super::json_size::check_json_size;
+use super::schema::Method;
 use crate::response::JSON;
 
 const PROTO: &str = "application/proto";
@@ -32,56 +31,45 @@ impl Codec {
         }
     }
 
-    /// Returns a request body as binary protobuf. A body that is already binary is left to the service to
-    /// validate, because a `DynamicMessage` would allocate memory even for unknown fields.
-    pub(super) fn decode_request(
-        self,
-        descriptor: MessageDescriptor,
-        body: &[u8],
-    ) -> Result<Vec<u8>, Failure> {
+    /// Returns a request body as binary protobuf. A body that is already binary is left to the service to validate.
+    pub(super) fn decode_request(self, method: &Method, body: &[u8]) -> Result<Vec<u8>, Failure> {
         if matches!(self, Self::Proto) {
             return Ok(body.to_vec());
         }
         check_json_size(body)?;
         // Windows tools start a file with a byte order mark, which RFC 8259 allows a parser to ignore.
         let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
-        let message = parse_json(descriptor.clone(), &descriptor, body)?;
-        parse_json(UniqueKeys(&descriptor), &descriptor, body)?;
-        Ok(message.encode_to_vec())
-    }
-}
-
-fn parse_json<'de, Seed: DeserializeSeed<'de> + Clone>(
-    seed: Seed,
-    descriptor: &MessageDescriptor,
-    body: &'de [u8],
-) -> Result<Seed::Value, Failure> {
-    let mut json = serde_json::Deserializer::from_slice(body);
-    let parsed = seed.clone().deserialize(&mut json).and_then(|value| json.end().map(|()| value));
-    parsed.map_err(|error| {
+        let mut message = Vec::with_capacity(body.len());
+        let mut json = serde_json::Deserializer::from_slice(body);
+        let read = MessageReader(&method.request, &mut message).deserialize(&mut json);
+        let Err(error) = read.and_then(|()| json.end()) else { return Ok(message) };
         // Tracking the path allocates for every key, so only an invalid request pays for it.
         let mut track = Track::new();
         let mut json = serde_json::Deserializer::from_slice(body);
-        drop(seed.deserialize(serde_path_to_error::Deserializer::new(&mut json, &mut track)));
-        invalid_json(descriptor, &error, &track.path())
-    })
+        let tracked = serde_path_to_error::Deserializer::new(&mut json, &mut track);
+        message.clear();
+        drop(MessageReader(&method.request, &mut message).deserialize(tracked));
+        Err(invalid_json(&method.descriptor.input(), &error, &track.path()))
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::{Arc, LazyLock};
+
     use proptest::prelude::*;
+    use prost::Message;
     use sojourn_proto::session::v1::UpdateRequest;
 
     use super::super::Schema;
     use super::*;
 
-    static UPDATE: std::sync::LazyLock<MessageDescriptor> = std::sync::LazyLock::new(|| {
-        Schema::load().unwrap().method("/sojourn.session.v1.SessionService/Update").unwrap().input()
+    static UPDATE: LazyLock<Arc<Method>> = LazyLock::new(|| {
+        Schema::load().unwrap().method("/sojourn.session.v1.SessionService/Update").unwrap().clone()
     });
 
     fn decode(codec: Codec, body: &[u8]) -> Result<UpdateRequest, String> {
-        let message =
-            codec.decode_request(UPDATE.clone(), body).map_err(|failure| failure.into_error().message)?;
+        let message = codec.decode_request(&UPDATE, body).map_err(|failure| failure.into_error().message)?;
         Ok(UpdateRequest::decode(&message[..]).unwrap())
     }
 
@@ -95,6 +83,14 @@ mod tests {
     }
 
     #[test]
+    fn integers_with_a_fraction_or_an_exponent_are_not_rounded() {
+        let timeout = |number| decode(Codec::Json, format!(r#"{{"idleTimeoutMs": {number}}}"#).as_bytes());
+        assert_eq!(timeout("9007199254740991.0").unwrap().idle_timeout_ms, Some(9_007_199_254_740_991));
+        assert_eq!(timeout(r#""6\u00654""#).unwrap().idle_timeout_ms, Some(60_000));
+        assert!(timeout("4503599627370497.5").unwrap_err().contains("`idleTimeoutMs`: expected an unsigned"));
+    }
+
+    #[test]
     fn errors_locate_the_problem_without_repeating_values() {
         for (body, expected) in [
             (r#"{"sesionId": "SECRET"}"#, "unknown field `sesionId` at line 1 column 11"),
@@ -102,6 +98,8 @@ mod tests {
             (r#"{"touch": "SECRET"}"#, "wrong type or format at line 1 column 18"),
             (r#"{"options": {"consistency": "SECRET"}}"#, "wrong type or format"),
             (r#"{"changes": {"setAttributes": {"a": "SECRET"}}}"#, "wrong type or format"),
+            (r#"{"touch": null, "touch": true}"#, "duplicate field `touch`"),
+            (r#"{"changes": {"addCounters": {"SECRET": 1, "SECRE\u0054": 2}}}"#, "duplicate key"),
             (r#"{"sessionId": "SECRET"} {}"#, "trailing characters"),
             ("", "EOF"),
         ] {

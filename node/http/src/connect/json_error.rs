@@ -5,7 +5,7 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde_path_to_error::{Path, Segment};
 use sojourn_base::status::{Failure, Reason};
 
-use super::duplicate_keys::{DUPLICATE, field_for_key};
+use super::json_reader::SAFE_ERRORS;
 
 pub(super) fn invalid_body(descriptor: &MessageDescriptor, problem: &str) -> Failure {
     Failure::new(Reason::InvalidField, format!("the body is not a valid {}: {problem}", descriptor.name()))
@@ -50,23 +50,21 @@ fn fields_on_path(request: &MessageDescriptor, path: &Path) -> Vec<FieldDescript
     fields.collect()
 }
 
+/// Returns the field that a JSON key sets. Each field has two spellings.
+fn field_for_key(message: &MessageDescriptor, key: &str) -> Option<FieldDescriptor> {
+    if message.is_map_entry() {
+        return Some(message.map_entry_value_field());
+    }
+    message.get_field_by_json_name(key).or_else(|| message.get_field_by_name(key))
+}
+
 fn describe(error: &serde_json::Error, expected: &str) -> String {
     let message = error.to_string();
-    // These contain only names from the schema.
-    if message.starts_with(DUPLICATE) || message.starts_with("multiple fields provided for oneof") {
+    if SAFE_ERRORS.iter().any(|start| message.starts_with(start)) {
         return message;
     }
-    // Shorter than any session ID, so an ID that is used as a field name is not repeated.
-    let is_field_name =
-        |name: &&str| name.len() < 22 && name.chars().all(|it| it.is_ascii_alphabetic() || it == '_');
-    let problem = match message.strip_prefix("unrecognized field name '") {
-        Some(rest) => match rest.split('\'').next().filter(is_field_name) {
-            Some(name) => format!("unknown field `{name}`"),
-            None => "unknown field".to_owned(),
-        },
-        None => format!("expected {expected}, but the value has the wrong type or format"),
-    };
-    format!("{problem} at line {} column {}", error.line(), error.column())
+    let position = format!("line {} column {}", error.line(), error.column());
+    format!("expected {expected}, but the value has the wrong type or format at {position}")
 }
 
 fn expected_type(field: &FieldDescriptor) -> String {

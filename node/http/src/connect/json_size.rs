@@ -1,5 +1,5 @@
-//! Limits the structure of a JSON body before it is parsed. Parsing takes about 1 KiB of memory per object and
-//! 100 bytes per value, however short they are.
+//! Limits the structure of a JSON body before it is parsed. Each object and value takes memory in the decoded
+//! request, however short it is.
 
 use sojourn_base::status::{Failure, Reason};
 

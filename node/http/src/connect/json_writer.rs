@@ -7,29 +7,10 @@ use std::io::Write;
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use prost::encoding::{WireType, decode_key, decode_varint};
-use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
+use prost_reflect::Kind;
 use smallvec::SmallVec;
 
-/// What is needed to write one message type. The type must not contain itself.
-pub(super) struct JsonWriter(Vec<Field>);
-
-struct Field {
-    number: u32,
-    /// The quoted name and a colon.
-    label: String,
-    shape: Shape,
-    kind: Kind,
-    message: JsonWriter,
-}
-
-#[derive(PartialEq)]
-enum Shape {
-    /// Written even if absent, or a reader would have to know that a missing `active` means `false`.
-    Plain,
-    Optional,
-    List,
-    Map,
-}
+use super::layout::{FieldLayout, MessageLayout, Shape};
 
 /// One occurrence of a field. The default is the default value of every type.
 #[derive(Clone, Copy, Default)]
@@ -60,13 +41,9 @@ fn close(out: &mut Vec<u8>, bracket: u8) {
     out.push(bracket);
 }
 
-impl JsonWriter {
-    pub(super) fn new(descriptor: &MessageDescriptor) -> Self {
-        Self(descriptor.fields().map(|field| Field::new(&field)).collect())
-    }
-
+impl MessageLayout {
     /// Returns `None` if the message is malformed, or has a type of field that the API does not use.
-    pub(super) fn write(&self, message: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    pub(super) fn write_json(&self, message: &[u8], out: &mut Vec<u8>) -> Option<()> {
         let values = split_fields(message)?;
         out.push(b'{');
         for field in &self.0 {
@@ -74,7 +51,9 @@ impl JsonWriter {
             if last.is_none() && field.shape == Shape::Optional {
                 continue;
             }
-            out.extend_from_slice(field.label.as_bytes());
+            out.push(b'"');
+            out.extend_from_slice(field.json_name.as_bytes());
+            out.extend_from_slice(b"\":");
             match field.shape {
                 Shape::Plain | Shape::Optional => field.write_value(last.unwrap_or_default(), out)?,
                 Shape::List => field.write_list(&values, out)?,
@@ -87,19 +66,7 @@ impl JsonWriter {
     }
 }
 
-impl Field {
-    fn new(field: &FieldDescriptor) -> Self {
-        let shape = match field {
-            _ if field.is_map() => Shape::Map,
-            _ if field.is_list() => Shape::List,
-            _ if field.supports_presence() => Shape::Optional,
-            _ => Shape::Plain,
-        };
-        let kind = field.kind();
-        let message = kind.as_message().map_or(JsonWriter(Vec::new()), JsonWriter::new);
-        Self { number: field.number(), label: format!("\"{}\":", field.json_name()), shape, kind, message }
-    }
-
+impl FieldLayout {
     fn last_in<'a>(&self, values: &[WireValue<'a>]) -> Option<WireValue<'a>> {
         values.iter().rfind(|value| value.field_number == self.number).copied()
     }
@@ -137,7 +104,7 @@ impl Field {
 
     fn write_value(&self, WireValue { varint, bytes, .. }: WireValue<'_>, out: &mut Vec<u8>) -> Option<()> {
         match &self.kind {
-            Kind::Message(_) => self.message.write(bytes, out),
+            Kind::Message(_) => self.message.write_json(bytes, out),
             Kind::String => serde_json::to_writer(out, str::from_utf8(bytes).ok()?).ok(),
             Kind::Bytes => write!(out, "\"{}\"", Base64Display::new(bytes, &STANDARD)).ok(),
             Kind::Bool => write!(out, "{}", varint != 0).ok(),
@@ -157,58 +124,20 @@ impl Field {
 #[cfg(test)]
 mod tests {
     use prost::Message;
-    use prost_reflect::{DynamicMessage, SerializeOptions, Value};
-    use sojourn_base::env::{Rng, SharedRng};
+    use prost_reflect::SerializeOptions;
+    use sojourn_base::env::SharedRng;
 
-    use super::super::schema::{Schema, is_unary};
-    use super::*;
-
-    fn random_value(kind: &Kind, rng: &SharedRng) -> Value {
-        let number = [0, 1, 2, 1 << 63, u64::MAX][rng.with(|rng| rng.random_range(0..5))];
-        match kind {
-            Kind::Message(descriptor) => Value::Message(random_message(descriptor, rng)),
-            Kind::String => Value::String("é\"\\\n\0,".repeat(number as usize % 3)),
-            Kind::Bytes => Value::Bytes(vec![0xfb; number as usize % 4].into()),
-            Kind::Bool => Value::Bool(number > 1),
-            Kind::Uint32 => Value::U32(number as u32),
-            Kind::Int32 => Value::I32(number as i32),
-            Kind::Uint64 => Value::U64(number),
-            Kind::Sint64 => Value::I64(number as i64),
-            Kind::Enum(_) => Value::EnumNumber(number as i32),
-            _ => panic!("the writer does not support {kind:?}"),
-        }
-    }
-
-    fn random_message(descriptor: &MessageDescriptor, rng: &SharedRng) -> DynamicMessage {
-        let mut message = DynamicMessage::new(descriptor.clone());
-        for field in descriptor.fields().filter(|_| rng.with(|rng| rng.random_bool(0.7))) {
-            let value = match field.kind() {
-                Kind::Message(entry) if field.is_map() => {
-                    let key =
-                        || random_value(&entry.map_entry_key_field().kind(), rng).into_map_key().unwrap();
-                    Value::Map(
-                        (0..2)
-                            .map(|_| (key(), random_value(&entry.map_entry_value_field().kind(), rng)))
-                            .collect(),
-                    )
-                }
-                kind if field.is_list() => Value::List((0..2).map(|_| random_value(&kind, rng)).collect()),
-                kind => random_value(&kind, rng),
-            };
-            message.set_field(&field, value);
-        }
-        message
-    }
+    use super::super::random_messages::random_message;
+    use super::super::schema::Schema;
 
     #[test]
     fn every_response_matches_the_json_of_prost_reflect() {
         let rng = SharedRng::from_seed(1);
         let options = SerializeOptions::new().skip_default_fields(false);
-        for method in Schema::load().unwrap().methods.values().filter(|method| is_unary(method)) {
-            let writer = JsonWriter::new(&method.output());
-            for message in (0..50).map(|_| random_message(&method.output(), &rng)) {
+        for method in Schema::load().unwrap().methods.values().filter(|method| method.is_unary()) {
+            for message in (0..50).map(|_| random_message(&method.descriptor.output(), &rng)) {
                 let mut json = Vec::new();
-                writer.write(&message.encode_to_vec(), &mut json).unwrap();
+                method.response.write_json(&message.encode_to_vec(), &mut json).unwrap();
                 let expected =
                     message.serialize_with_options(serde_json::value::Serializer, &options).unwrap();
                 assert_eq!(serde_json::from_slice::<serde_json::Value>(&json).unwrap(), expected);

@@ -2,11 +2,14 @@
 
 mod batch;
 mod codec;
-mod duplicate_keys;
 mod json_error;
+mod json_reader;
 mod json_size;
 mod json_writer;
+mod layout;
 mod openapi;
+#[cfg(test)]
+mod random_messages;
 mod required_fields;
 mod schema;
 
@@ -16,7 +19,6 @@ use bytes::Bytes;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri};
 use http_body_util::{BodyExt, Full};
-use prost_reflect::MethodDescriptor;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::transport::is_malformed_message_error;
 use sojourn_proto::session::v1::Error;
@@ -48,7 +50,7 @@ struct CallContext {
     server: Arc<HttpServer>,
     connection: Arc<ConnectionState>,
     client: Client,
-    method: MethodDescriptor,
+    method: Arc<schema::Method>,
     codec: Codec,
     uri: Uri,
 }
@@ -65,7 +67,7 @@ impl HttpServer {
             Err(failure) => return response::connect_error(failure),
         };
         let media_type = media_type(request.headers());
-        let allows_batches = batch::is_allowed(method);
+        let allows_batches = batch::is_allowed(&method.descriptor);
         let is_batch = allows_batches && media_type == batch::MEDIA_TYPE;
         let Some(codec) = Codec::from_media_type(&media_type).or(is_batch.then_some(Codec::Json)) else {
             let message = "set Content-Type to application/json, application/proto or application/grpc";
@@ -104,7 +106,7 @@ impl HttpServer {
 impl CallContext {
     /// Returns the headers of the equivalent gRPC request, and the body.
     async fn read_request(&self, request: &mut Request<Body>) -> Result<(HeaderMap, Bytes), Failure> {
-        if !schema::is_unary(&self.method) {
+        if !self.method.is_unary() {
             return Err(unsupported_request("streaming methods need gRPC"));
         }
         self.server.access_control.check_method_access(&self.client.identity(), self.uri.path())?;
@@ -117,7 +119,7 @@ impl CallContext {
     async fn call(&self, grpc_headers: HeaderMap, body: Bytes) -> Result<Vec<u8>, Failure> {
         let Self { server, connection, client, method, codec, uri } = self;
         server.wait_for_turn(uri.path(), &grpc_headers).await?;
-        let message = codec.decode_request(method.input(), &body)?;
+        let message = codec.decode_request(method, &body)?;
         drop(body);
         let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
         let frame = Bytes::from([&[0][..], &length, &message].concat());
@@ -135,11 +137,11 @@ impl CallContext {
                 let _memory = connection.memory().track_memory(message.len());
                 let _turn = server.json_conversion_turn.lock().await;
                 tokio::task::yield_now().await;
-                server.schema.response_to_json(uri.path(), &message)
+                method.response_to_json(&message)
             }
-            Ok(message) => server.schema.response_to_json(uri.path(), &message),
+            Ok(message) => method.response_to_json(&message),
             Err(status) if is_malformed_message_error(&status) => {
-                Err(invalid_body(&method.input(), "malformed protobuf"))
+                Err(invalid_body(&method.descriptor.input(), "malformed protobuf"))
             }
             Err(status) => Err(to_failure(status)),
         }

@@ -6,7 +6,7 @@ use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, Me
 use serde_json::{Value, json};
 
 use super::required_fields::RequiredFields;
-use super::schema::{Schema, is_unary};
+use super::schema::Schema;
 use crate::response::JSON;
 
 const ERROR_SCHEMA_NAME: &str = "Error";
@@ -23,13 +23,13 @@ impl Schema {
         let mut schemas = Schemas::default();
         schemas.by_name.insert(ERROR_SCHEMA_NAME.to_owned(), error_schema());
         for method in self.methods.values() {
-            schemas.required.add_method(&method.input(), &method.output());
+            schemas.required.add_method(&method.descriptor.input(), &method.descriptor.output());
         }
         let paths: BTreeMap<&String, Value> = self
             .methods
             .iter()
-            .filter(|(_, method)| is_unary(method))
-            .map(|(path, method)| (path, json!({ "post": operation(method, &mut schemas) })))
+            .filter(|(_, method)| method.is_unary())
+            .map(|(path, method)| (path, json!({ "post": operation(&method.descriptor, &mut schemas) })))
             .collect();
         let document = json!({
             "openapi": "3.1.0",

@@ -1,18 +1,24 @@
 //! The methods that the HTTP port serves, taken from the protobuf descriptors.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use prost_reflect::{DescriptorError, DescriptorPool, MethodDescriptor};
 use sojourn_base::status::{Failure, Reason};
 use sojourn_grpc::internal::HTTP_PORT_SERVICES;
 use sojourn_proto::FILE_DESCRIPTOR_SET;
 
-use super::json_writer::JsonWriter;
+use super::layout::MessageLayout;
 
 /// The methods of the application services, by request path.
 pub(crate) struct Schema {
-    pub(super) methods: BTreeMap<String, MethodDescriptor>,
-    response_writers: BTreeMap<String, JsonWriter>,
+    pub(super) methods: BTreeMap<String, Arc<Method>>,
+}
+
+pub(crate) struct Method {
+    pub(super) descriptor: MethodDescriptor,
+    pub(super) request: MessageLayout,
+    pub(super) response: MessageLayout,
 }
 
 impl Schema {
@@ -20,28 +26,31 @@ impl Schema {
         let pool = DescriptorPool::decode(FILE_DESCRIPTOR_SET)?;
         let mut methods = BTreeMap::new();
         for service in pool.services().filter(|service| HTTP_PORT_SERVICES.contains(&service.full_name())) {
-            let path = |method: &MethodDescriptor| format!("/{}/{}", service.full_name(), method.name());
-            methods.extend(service.methods().map(|method| (path(&method), method)));
+            for descriptor in service.methods() {
+                let path = format!("/{}/{}", service.full_name(), descriptor.name());
+                let request = MessageLayout::new(&descriptor.input());
+                let response = MessageLayout::new(&descriptor.output());
+                methods.insert(path, Arc::new(Method { descriptor, request, response }));
+            }
         }
-        let response_writers =
-            methods.iter().map(|(path, method)| (path.clone(), JsonWriter::new(&method.output()))).collect();
-        Ok(Self { methods, response_writers })
+        Ok(Self { methods })
     }
 
-    pub(crate) fn method(&self, path: &str) -> Option<&MethodDescriptor> {
+    pub(crate) fn method(&self, path: &str) -> Option<&Arc<Method>> {
         self.methods.get(path)
     }
+}
 
-    /// Converts a binary response of the method at `path`.
-    pub(super) fn response_to_json(&self, path: &str, message: &[u8]) -> Result<Vec<u8>, Failure> {
+impl Method {
+    pub(super) fn is_unary(&self) -> bool {
+        !self.descriptor.is_client_streaming() && !self.descriptor.is_server_streaming()
+    }
+
+    pub(super) fn response_to_json(&self, message: &[u8]) -> Result<Vec<u8>, Failure> {
         let mut json = Vec::with_capacity(message.len() + 1_024);
-        let written = self.response_writers.get(path).and_then(|writer| writer.write(message, &mut json));
+        let written = self.response.write_json(message, &mut json);
         written
             .map(|()| json)
             .ok_or_else(|| Failure::new(Reason::Internal, "cannot encode the response as JSON"))
     }
-}
-
-pub(super) fn is_unary(method: &MethodDescriptor) -> bool {
-    !method.is_client_streaming() && !method.is_server_streaming()
 }
