@@ -10,6 +10,7 @@ from tests.stress.load import Load
 from tests.stress.regions import CONNECTIONS, REGION_CORES, limit_cpu, start_control, start_region
 from tests.support.cluster import Cluster
 from tests.support.polling import wait_until
+from tests.support.web import call_api
 
 RECOVERY_S = 5
 STYLES = pytest.mark.parametrize("is_pipelined", [False, True], ids=["pooled", "pipelined"])
@@ -49,6 +50,21 @@ def test_overload_only_slows_a_region_down(binaries, tmp_path, seconds, size, pr
             capacity = load.measure_capacity()
             results = overload(load, seconds, capacity, is_unlimited=is_pipelined and protocol != "http")
         check(cluster, load, capacity, *results)
+
+
+def test_node_asks_for_larger_batches_while_it_is_saturated(binaries, tmp_path):
+    def is_asking():
+        response = call_api(cluster.nodes[0].api_port, cluster.api_key, "sojourn.session.v1.SessionService/Get", {})
+        return "Sojourn-Saturated" in response.headers
+
+    def is_asking_after_a_burst():
+        load.run(1, workers=CONNECTIONS)
+        return is_asking()
+
+    with Cluster(binaries, tmp_path, eu=3) as cluster:
+        load = start_region(cluster, "http")
+        wait_until("the node reports its saturation", is_asking_after_a_burst)
+        wait_until("the idle node no longer does", lambda: not is_asking())
 
 
 def test_node_joins_an_overloaded_region(binaries, tmp_path, seconds):

@@ -152,10 +152,12 @@ export class Endpoint {
   }
 
   async #run(exchange: Exchange, timing: Timing): Promise<HttpResponse> {
+    let response: HttpResponse | undefined;
     try {
-      return await exchange.run(timing);
+      response = await exchange.run(timing);
+      return response;
     } finally {
-      this.#queue.flushIfIdle();
+      this.#queue.noteFinishedRequest(response?.isNodeSaturated ?? false);
     }
   }
 

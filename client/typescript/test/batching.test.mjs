@@ -1,8 +1,9 @@
 // Concurrent calls share a request, and stay independent.
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { SessionEndedError, UsageError } from "sojourn-client";
-import { urls, waitUntil } from "./cluster.mjs";
+import { urls } from "./cluster.mjs";
 import { dropConnection, startProxy } from "./proxy.mjs";
 import { connect, deferred, eu, fails, partitioned, us } from "./support.mjs";
 
@@ -57,24 +58,45 @@ test("a call that waits does not delay the rest of its batch", async (t) => {
   assert.ok(isBatch(requests[0]));
 });
 
-test("many requests that hang do not hold up a later call", async (t) => {
-  let heldCount = -Infinity;
+/** Sets up a client with one request that hangs, after a response that reports whether the node is saturated. */
+async function setUpWithHangingRequest(t, isSaturated) {
+  let shouldHold = false;
+  const held = deferred();
   const release = deferred();
-  const { client, ids } = await setUp(t, 2, () => {
-    if (heldCount < 0 || heldCount >= 12) return undefined;
-    heldCount += 1;
+  const setup = await setUp(t, 2, (_request, _number, served) => {
+    delete served.headers["sojourn-saturated"];
+    if (isSaturated) served.headers["sojourn-saturated"] = "1";
+    if (!shouldHold) return undefined;
+    shouldHold = false;
+    held.resolve();
     return (response) => release.promise.then(() => dropConnection(response));
   });
-  heldCount = 0;
-  const hanging = [];
-  while (hanging.length < 12) {
-    hanging.push(client.get(ids[0]));
-    await waitUntil(() => heldCount === hanging.length, "the proxy holds the response");
-  }
-  assert.equal((await client.get(ids[1])).attributes.number, 1);
-  release.resolve();
-  await Promise.all(hanging);
-});
+  shouldHold = true;
+  const hanging = setup.client.get(setup.ids[0]);
+  await held.promise;
+  setup.requests.length = 0;
+  const finish = () => {
+    release.resolve();
+    return hanging;
+  };
+  return { ...setup, finish };
+}
+
+for (const isSaturated of [false, true]) {
+  test(`calls of different turns share a request only if the node is saturated (${isSaturated})`, async (t) => {
+    const { client, ids, requests, finish } = await setUpWithHangingRequest(t, isSaturated);
+    t.mock.timers.enable({ apis: ["setTimeout"] });
+    const first = client.get(ids[0]);
+    for (let turn = 0; turn < 5; turn += 1) await setImmediate();
+    const second = client.get(ids[1]);
+    t.mock.timers.tick(32);
+    // The request that hangs does not hold them up.
+    assert.deepEqual([(await first).attributes.number, (await second).attributes.number], [0, 1]);
+    assert.deepEqual(requests.map(isBatch), isSaturated ? [true] : [false, false]);
+    t.mock.timers.reset();
+    await finish();
+  });
+}
 
 test("calls without a result are retried, and do not undo later writes", async (t) => {
   let shouldDrop = false;

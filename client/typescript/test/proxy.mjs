@@ -5,8 +5,8 @@ import { buffer } from "node:stream/consumers";
 import { listen } from "./support.mjs";
 
 /**
- * `intercept` gets each request after the node has served it, with its number from 1. It can return a function that
- * handles the response instead of the proxy. The proxy responds to probes itself, and does not record them.
+ * `intercept` gets each request after the node has served it, its number from 1, and the response. It can return a
+ * function that handles the response instead of the proxy. The proxy responds to probes itself, and does not record them.
  */
 export async function startProxy(t, target, { intercept = () => undefined, tls } = {}) {
   const requests = [];
@@ -19,7 +19,7 @@ export async function startProxy(t, target, { intercept = () => undefined, tls }
     const { headers } = request;
     http
       .request(target + request.url, { method: "POST", headers }, (served) => {
-        const replacement = intercept(seen, number);
+        const replacement = intercept(seen, number, served);
         if (replacement) served.resume().on("end", () => replacement(response));
         else served.pipe(response.writeHead(served.statusCode, served.headers));
       })

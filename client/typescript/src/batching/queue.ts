@@ -5,12 +5,10 @@ import { inNextTurn } from "../http/next-turn.js";
 const CALLS_MAX = 64;
 /** A larger request gains little, and could take a batch over the node's size limit. */
 const BODY_LENGTH_MAX = 8 * 1024;
-/**
- * With this many requests in flight, the node is busy. Calls then wait, so that batches grow with the load. Requests that
- * are never batched count too, because a saturated node lets logins wait while it serves reads.
- */
-const BUSY_REQUEST_COUNT = 8;
-const BUSY_WAIT_MS_MAX = 5;
+/** A request costs a node as much as several calls. While it is saturated, calls would wait there anyway. */
+const COLLECTION_MS = 16;
+/** A node near its capacity reports saturation only now and then, and even less once the batches are larger. */
+const SATURATION_MS = 1_000;
 const PAUSE_MS = 60_000;
 const undiciRequests = channel("undici:request:create");
 
@@ -26,7 +24,8 @@ export class BatchQueue {
   readonly #batchablePaths = new Set<string>();
   readonly #open = new Map<string, Batch>();
   #batches: Batch[] = [];
-  #busyTimer: NodeJS.Timeout | undefined;
+  #saturatedUntil = 0;
+  #collection: { endsAt: number; timer: NodeJS.Timeout } | undefined;
   #pausedUntil = 0;
 
   constructor(
@@ -65,8 +64,12 @@ export class BatchQueue {
     const batch: Batch = [call];
     this.#open.set(key, batch);
     if (this.#batches.push(batch) > 1) return;
-    if (this.countRequests() < BUSY_REQUEST_COUNT) inNextTurn(() => this.#flush());
-    else this.#busyTimer = setTimeout(() => this.#flush(), BUSY_WAIT_MS_MAX);
+    if (performance.now() < this.#saturatedUntil && this.countRequests() > 0) {
+      const timer = setTimeout(() => this.#flush(), 2 * COLLECTION_MS);
+      this.#collection = { endsAt: performance.now() + COLLECTION_MS, timer };
+    } else {
+      inNextTurn(() => this.#flush());
+    }
   }
 
   /** Removes and returns the batches that have not been sent. */
@@ -74,17 +77,21 @@ export class BatchQueue {
     const batches = this.#batches;
     this.#batches = [];
     this.#open.clear();
-    clearTimeout(this.#busyTimer);
-    this.#busyTimer = undefined;
+    clearTimeout(this.#collection?.timer);
+    this.#collection = undefined;
     return batches;
   }
 
-  /** Call this when a request has finished. */
-  flushIfIdle(): void {
-    if (this.#busyTimer && this.countRequests() === 0) this.#flush();
+  /** A collection preferably ends now, because writes need no probe on a connection that has just responded. */
+  noteFinishedRequest(isNodeSaturated: boolean): void {
+    if (isNodeSaturated) this.#saturatedUntil = performance.now() + SATURATION_MS;
+    if (!this.#collection) return;
+    if (this.countRequests() === 0 || performance.now() >= this.#collection.endsAt) inNextTurn(() => this.#flush());
   }
 
   #flush(): void {
-    for (const batch of this.take()) void this.send(batch);
+    // The first request gets the connection that has responded last.
+    const isRead = ([call]: Batch): number => Number(call.attempt.probing === "never");
+    for (const batch of this.take().sort((a, b) => isRead(a) - isRead(b))) void this.send(batch);
   }
 }

@@ -9,6 +9,7 @@ export const REQUEST_ID_HEADER = "sojourn-request-id";
 const ROUTES_HEADER = "sojourn-routes";
 const MARKED_ATTEMPTS_HEADER = "sojourn-marked-attempts";
 const BATCHES_HEADER = "sojourn-batches";
+const SATURATED_HEADER = "sojourn-saturated";
 const IDLE_TIMEOUT_MS = 20_000;
 const RESPONSE_BYTES_MAX = 128 * 1024 * 1024;
 /** A response in the last two event loop iterations shows that the server runs, unless the loop was blocked this long. */
@@ -32,6 +33,7 @@ export interface HttpResponse {
   /** Whether the cluster recognizes idempotency keys that mark their attempt. */
   acceptsMarks: boolean;
   acceptsBatches: boolean;
+  isNodeSaturated: boolean;
 }
 
 /** An undici client with one socket, and one request at a time. Any failure closes it. */
@@ -84,6 +86,7 @@ export class Connection {
         routesEpoch: undefined,
         acceptsMarks: false,
         acceptsBatches: false,
+        isNodeSaturated: false,
       };
       const chunks: Buffer[] = [];
       const handler: Dispatcher.DispatchHandlers = {
@@ -150,6 +153,7 @@ function readHeaders(headers: Buffer[], requestId: string, response: HttpRespons
     if (isNamed(name, ROUTES_HEADER)) response.routesEpoch = Number(value.toString());
     if (isNamed(name, MARKED_ATTEMPTS_HEADER)) response.acceptsMarks = true;
     if (isNamed(name, BATCHES_HEADER)) response.acceptsBatches = true;
+    if (isNamed(name, SATURATED_HEADER)) response.isNodeSaturated = true;
     // Older nodes and a proxy's own errors echo no ID. Behind a proxy, they can share a connection with newer nodes.
     if (isNamed(name, REQUEST_ID_HEADER) && value.toString().trim().toLowerCase() !== requestId) {
       throw new MisdeliveryError("the response to another request");

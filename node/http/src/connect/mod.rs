@@ -38,6 +38,8 @@ use crate::server::HttpServer;
 const MARKED_ATTEMPTS: HeaderName = HeaderName::from_static("sojourn-marked-attempts");
 /// The response header that allows a client to send several calls of the method in one request.
 const BATCHES: HeaderName = HeaderName::from_static("sojourn-batches");
+/// The response header that asks a client to wait for larger batches.
+const SATURATED: HeaderName = HeaderName::from_static("sojourn-saturated");
 /// The size of a gRPC message prefix: one flag byte and a 4-byte length.
 const GRPC_PREFIX_BYTES: usize = 5;
 /// The size above which responses are converted to JSON one at a time.
@@ -95,6 +97,9 @@ impl HttpServer {
         self.announce_routes(&mut response);
         if self.request_service.accepts_marked_attempts() {
             response.headers_mut().insert(MARKED_ATTEMPTS, HeaderValue::from_static("1"));
+        }
+        if self.request_service.is_cpu_saturated() {
+            response.headers_mut().insert(SATURATED, HeaderValue::from_static("1"));
         }
         if allows_batches {
             response.headers_mut().insert(BATCHES, HeaderValue::from_static("1"));

@@ -60,10 +60,13 @@ impl CpuPressure {
         self.message_count = self.message_count.saturating_add(1);
     }
 
+    pub(super) fn is_saturated(&self) -> bool {
+        self.mean_lateness >= SATURATED_LATENESS_MIN
+    }
+
     /// Returns how long to collect messages before sending them. On average, one then waits as long as a task does anyway.
     pub(super) fn send_delay(&self) -> Option<Duration> {
-        (self.has_frequent_messages && self.mean_lateness >= SATURATED_LATENESS_MIN)
-            .then_some(2 * self.mean_lateness)
+        (self.has_frequent_messages && self.is_saturated()).then_some(2 * self.mean_lateness)
     }
 
     /// Returns when a link that has just applied a part may apply its next one.

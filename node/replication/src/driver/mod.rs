@@ -94,6 +94,8 @@ pub struct Replication {
 /// The state that all replication tasks share.
 pub(crate) struct ReplicationContext {
     is_full: AtomicBool,
+    /// A copy of the result of `cpu_pressure`, which requests read without the lock.
+    is_cpu_saturated: AtomicBool,
     pub(crate) local_origin: Origin,
     /// The URL that this node advertises for its HTTP port, or an empty string.
     http_url: String,
@@ -236,6 +238,7 @@ impl Replication {
         let (flush_request_sender, barriers) = mpsc::unbounded_channel();
         let context = Arc::new(ReplicationContext {
             is_full: AtomicBool::new(false),
+            is_cpu_saturated: AtomicBool::new(false),
             commands: CommandForwarding::new(local_origin.incarnation, config.forward_bytes_max),
             commits,
             local_origin,

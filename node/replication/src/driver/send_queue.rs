@@ -4,6 +4,8 @@
 //! node that is short of CPU time therefore *paces* its messages: it collects them for a few milliseconds.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use sojourn_model::session::ReplicaId;
@@ -11,10 +13,32 @@ use sojourn_proto::replication::v1::frame::Kind;
 use sojourn_storage::internal::PREVIOUS_DATA_FORMAT;
 
 use super::outgoing::PeerSendQueueItem;
-use super::{OpenLink, ReplicationContext, ReplicationDriverState};
+use super::{OpenLink, Replication, ReplicationContext, ReplicationDriverState};
 use crate::core::{PeerControlMessage, RegionMessage};
 
+impl Replication {
+    /// Unstable. Returns whether this node is short of CPU time, so that its clients should send fewer packets too.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_cpu_saturated(&self) -> bool {
+        self.context.is_cpu_saturated.load(Ordering::Relaxed)
+    }
+}
+
 impl ReplicationContext {
+    /// Returns whether the node is busy.
+    pub(super) fn record_timer_lateness(
+        &self,
+        lateness: Duration,
+        lease_delay: Duration,
+        now: Duration,
+    ) -> bool {
+        let pressure = &mut self.state.lock().cpu_pressure;
+        let is_busy = pressure.record_tick(lateness, lease_delay, now);
+        self.is_cpu_saturated.store(pressure.is_saturated(), Ordering::Relaxed);
+        is_busy
+    }
+
     /// Sends the paced messages when they are due, until shutdown.
     pub(super) async fn send_paced_messages(self: Arc<Self>) {
         let notifier = self.state.lock().paced_message_notifier.clone();

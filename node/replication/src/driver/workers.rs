@@ -38,7 +38,7 @@ impl ReplicationContext {
             let write = self.state.lock().ack_waiters.oldest_write(now);
             let lease_delay = self.state.lock().core.in_sync().longest_member_delay();
             let lateness = now.saturating_sub(slept_at + wait);
-            let is_busy = self.state.lock().cpu_pressure.record_tick(lateness, lease_delay, now);
+            let is_busy = self.record_timer_lateness(lateness, lease_delay, now);
             self.handle_input(CoreInput::Tick(DriverWaits { probes, write, is_busy }));
             self.expire_forwarded_commands();
             let ahead = self.state.lock().core.in_sync().neighbor_with_newer_layout();

@@ -65,6 +65,13 @@ impl SessionRequestService {
     pub fn is_ready_for_routed_requests(&self) -> bool {
         self.coordinator.readiness.is_ready()
     }
+
+    /// Unstable. Returns whether clients should collect their calls in larger batches.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_cpu_saturated(&self) -> bool {
+        self.replication.is_cpu_saturated()
+    }
 }
 
 /// Returns whether some node of `region` may lack a partition.
