@@ -211,7 +211,7 @@ impl Claim<'_> {
         let mut reports: Vec<Report> = responses.iter().flatten().filter_map(wire::decode_report).collect();
         reports.push(detector.report(write.partition, write.request_hash, origin));
         match decide(origin, &reports, write.repeatability) {
-            Verdict::Granted => detector.rule_out_first_attempt(write, &reports).await,
+            Verdict::Granted => detector.rule_out_other_attempts(write, &reports).await,
             verdict => verdict,
         }
     }

@@ -1,9 +1,11 @@
 //! Lets the first attempt of an overwrite skip its claim, and makes its retries do without one.
 //!
 //! The first attempt needs a lease, and attributes that nobody has written since the client's read. A node that has
-//! missed a retry therefore either has no lease, or has caught up and sees the retry's write. A retry waits until each
-//! replica has responded or lost its lease. If none reports the first attempt, the record decides, because the node that
-//! applied it may have restarted or handed over the partition.
+//! missed a retry therefore either has no lease, or has caught up and sees the retry's write. An attempt that claims waits
+//! until each replica has responded or was evicted, because its own node may be the one that is isolated.
+//!
+//! If no replica reports the first attempt to a retry, the record decides, because the node that applied it
+//! may have restarted or handed over the partition.
 
 use bytes::Bytes;
 use sojourn_model::command::{AttributePrecondition, Update};
@@ -89,15 +91,17 @@ impl RetryDetector {
         (self.compare(write, overwrite, &record) == AttributesSinceRead::Unchanged).then_some(claim)
     }
 
-    /// Reconsiders a granted claim, if a first attempt may have been applied without one.
-    pub(super) async fn rule_out_first_attempt(&self, write: &KeyedWrite, reports: &[Report]) -> Verdict {
-        let Some(overwrite) = write.marked_overwrite.as_ref().filter(|it| it.is_retry) else {
-            return Verdict::Granted;
-        };
+    /// Reconsiders a granted claim, if the reports may have missed another attempt of a marked overwrite.
+    pub(super) async fn rule_out_other_attempts(&self, write: &KeyedWrite, reports: &[Report]) -> Verdict {
+        let Some(overwrite) = &write.marked_overwrite else { return Verdict::Granted };
         let coordinator = &self.coordinator;
         let is_silent = |peer: &&ReplicaId| reports.iter().all(|report| report.reporter.replica != **peer);
         if !write.peers.iter().filter(is_silent).all(|peer| self.replication.is_excluded(*peer)) {
             return Verdict::Contended;
+        }
+        // A retry always takes a claim, so the reports show it.
+        if !overwrite.is_retry {
+            return Verdict::Granted;
         }
         let shown = SessionIdSecretHash::FOR_UNROTATED_ID;
         let target = RequestedSession { key: write.key, partition: write.partition, shown };
