@@ -21,6 +21,8 @@ const RECORDS_PER_SCAN_BATCH: usize = 256;
 /// The time budget for sampling the node's live sessions. It keeps status requests fast even when the node is
 /// busy.
 const SESSION_COUNT_TIME_BUDGET: Duration = Duration::from_millis(50);
+/// A count exceeds its time budget to scan this many records. A busy node would otherwise guess even for a small store.
+const RECORDS_SCANNED_PER_COUNT_MIN: usize = 1_000;
 
 /// The numbers of live and ended sessions per namespace, from a full or partial scan of one partition.
 #[derive(Debug, Default)]
@@ -116,9 +118,7 @@ impl SessionRequestService {
         let deadline = self.coordinator.env.clock.monotonic() + SESSION_COUNT_TIME_BUDGET;
         for partition in self.nonempty_partitions() {
             total_records += self.coordinator.engine.record_count(partition);
-            // Keep scanning past the deadline while the sample is empty, because there would be nothing to
-            // extrapolate from.
-            if scanned == 0
+            if scanned < RECORDS_SCANNED_PER_COUNT_MIN
                 || scanned < RECORDS_SCANNED_PER_COUNT_MAX
                     && self.coordinator.env.clock.monotonic() < deadline
             {
