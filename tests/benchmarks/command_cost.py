@@ -2,9 +2,10 @@
 
 Usage: python3 -m tests.benchmarks.command_cost BIN_DIR
 
-Needs Valkey 9, `ss`, and `perf` with access to tracepoints.
+Needs `ss`, and `perf` with access to tracepoints.
 """
 
+import json
 import re
 import sys
 import tempfile
@@ -13,16 +14,22 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.benchmarks.usage import count_perf_events, counter, cpu_us, wait_until_idle
-from tests.benchmarks.valkey import EXPIRE, GET, SET, run_load, start_primary_and_replicas, write_each_key
+from tests.benchmarks.valkey import EXPIRE, GET, KEY, SET, TTL_S, run_load, start_primary_and_replicas, write_each_key
+from tests.support import tools
 from tests.support.cluster import Cluster
 from tests.support.node import Node
 from tests.support.processes import run
 
 KEY_COUNT = 100_000
 CHANGED_KEY_COUNT = 10_000
+# This placeholder has the same value throughout a command, so each key keeps its user.
+USER_KEY = "sess:abcdefghij0123456789__rand_1st__"
+USER_SESSION = json.dumps({"cookie": {}, "passport": {"user": "__rand_1st__"}, "cart": "a" * 450})
+USER_SET = ["SET", USER_KEY, USER_SESSION, "EX", TTL_S]
 
 
 class Load(NamedTuple):
+    name: str
     command: list[str]
     connections: int
     depth: int
@@ -36,11 +43,15 @@ class Deployment(NamedTuple):
 
 
 LOADS = [
-    Load(SET, 1, 1, 15_000),
-    Load(SET, 48, 1, 150_000),
-    Load(SET, 48, 16, 384_000),
-    Load(EXPIRE, 48, 1, 300_000),
-    Load(GET, 48, 1, 300_000),
+    Load("`SET`", SET, 1, 1, 15_000),
+    Load("`SET`", SET, 48, 1, 150_000),
+    Load("Pipelined `SET`", SET, 48, 16, 384_000),
+    Load("`EXPIRE`", EXPIRE, 48, 1, 300_000),
+    # A new deadline in 2096 has the same effect as a refresh of a key that was last used minutes ago.
+    Load("Refresh that is not lazy", ["PEXPIREAT", KEY, "4__rand_int__"], 48, 1, 150_000),
+    Load("`GET`", GET, 48, 1, 300_000),
+    Load("`SET` with a user", USER_SET, 48, 1, 150_000),
+    Load("`GET` with a user", ["GET", USER_KEY], 48, 1, 300_000),
 ]
 
 
@@ -86,6 +97,7 @@ def print_disk_bytes(sojourn: Deployment, command: list[str]) -> None:
 
 
 def main(binaries: Path) -> None:
+    tools.conda("valkey-server=9.1.0")
     with (
         tempfile.TemporaryDirectory() as directory,
         Cluster(binaries, Path(directory), eu=3) as cluster,
@@ -97,6 +109,7 @@ def main(binaries: Path) -> None:
         valkey = Deployment([server.process.pid for server in servers], [servers[0].port], [])
         for deployment in (sojourn, valkey):
             write_each_key(deployment.ports[0], KEY_COUNT, SET)
+            write_each_key(deployment.ports[0], KEY_COUNT, USER_SET)
         print("Bytes per command: log, checkpoint written, checkpoint read")
         for command in (SET, EXPIRE):
             print_disk_bytes(sojourn, command)
@@ -107,7 +120,7 @@ def main(binaries: Path) -> None:
             own_us = measure_cpu_us(sojourn, load)
             cells = [f"{own_us:.0f} / {peer_us:.0f}", f"{own_us / peer_us:.1f}"]
             cells += [f"{own:.2f} / {peer:.2f}" for own, peer in counts]
-            print("", load.command[0], load.connections, load.depth, *cells, "", sep=" | ", flush=True)
+            print("", f"{load.name}, {load.connections}", *cells, "", sep=" | ", flush=True)
 
 
 if __name__ == "__main__":

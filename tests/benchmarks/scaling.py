@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.benchmarks.slow_clock import SlowClock
-from tests.benchmarks.usage import cpu_us
+from tests.benchmarks.usage import cpu_us, wait_until_idle
 from tests.stress.limits import cpu_quota
 from tests.stress.load import Load
 from tests.support import tools
@@ -66,7 +66,7 @@ def list_clients(binaries: Path, directory: Path) -> dict[str, Client]:
     application.mkdir()
     script = shutil.copy(Path(__file__).with_name("site_load.mjs"), install_package(application))
     return {
-        # More workers lower the throughput of three nodes, which would flatter the larger regions.
+        # More workers open more connections, which lowers the throughput of every region.
         "Node.js package": Client("http", NATIVE_MIX, ["node", script], uses_timers=True, workers_per_node=128),
         "Rust client": Client("grpc", NATIVE_MIX, [binaries / "sojourn-site-load"]),
         "Redis clients": Client("redis", REDIS_MIX),
@@ -98,6 +98,8 @@ def start_loads(
     for load in loads.values():
         load.log_in(users, workers=LOGIN_WORKERS)
         pin(load.process.pid, CLIENT_CORE)
+    # What the logins leave to do would weigh most on the smallest region. Twelve idle nodes together exceed the threshold.
+    wait_until_idle(cluster.nodes, [cluster.nodes[0].process.pid])
     clock.slow_down(SLOWDOWN)
     for node in cluster.nodes:
         pin(node.process.pid, NODE_CORE)
