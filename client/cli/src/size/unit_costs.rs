@@ -14,22 +14,22 @@ pub(super) struct RequestCosts {
 }
 
 pub(super) const HTTP_COSTS: RequestCosts = RequestCosts {
-    read_us: 42.0,
-    refresh_us: 42.0,
-    write_us: 130.0,
-    login_us: 273.0,
-    logout_us: 195.0,
-    mixing_us: 30.0,
-    spreading_us: 78.0,
+    read_us: 30.0,
+    refresh_us: 30.0,
+    write_us: 69.0,
+    login_us: 288.0,
+    logout_us: 375.0,
+    mixing_us: 24.0,
+    spreading_us: 38.0,
 };
 pub(super) const GRPC_COSTS: RequestCosts = RequestCosts {
-    read_us: 31.0,
-    refresh_us: 31.0,
-    write_us: 65.0,
-    login_us: 274.0,
-    logout_us: 236.0,
-    mixing_us: 7.0,
-    spreading_us: 0.0,
+    read_us: 14.0,
+    refresh_us: 14.0,
+    write_us: 50.0,
+    login_us: 114.0,
+    logout_us: 162.0,
+    mixing_us: 14.0,
+    spreading_us: 10.0,
 };
 pub(super) const REDIS_COSTS: RequestCosts = RequestCosts {
     read_us: 35.0,
