@@ -41,6 +41,10 @@ impl Spawn for PollTimer {
     fn run_cpu_bound(&self, work: &mut dyn FnMut()) {
         self.0.run_cpu_bound(work);
     }
+
+    fn busy_time(&self) -> Duration {
+        self.0.busy_time()
+    }
 }
 
 fn thread_cpu_time() -> Duration {

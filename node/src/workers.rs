@@ -1,6 +1,7 @@
 //! Detects a background worker that has panicked or returned, so that the node stops reporting ready.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use sojourn_base::env::{Environment, Spawn};
@@ -40,6 +41,10 @@ impl Spawn for WorkerSupervisor {
 
     fn run_cpu_bound(&self, work: &mut dyn FnMut()) {
         self.inner.run_cpu_bound(work);
+    }
+
+    fn busy_time(&self) -> Duration {
+        self.inner.busy_time()
     }
 }
 

@@ -52,7 +52,7 @@ def test_overload_only_slows_a_region_down(binaries, tmp_path, seconds, size, pr
         check(cluster, load, capacity, *results)
 
 
-def test_node_asks_for_larger_batches_while_it_is_saturated(binaries, tmp_path):
+def test_node_asks_for_larger_batches_while_it_is_saturated_and_another_region_is_down(binaries, tmp_path):
     def is_asking():
         response = call_api(cluster.nodes[0].api_port, cluster.api_key, "sojourn.session.v1.SessionService/Get", {})
         return "Sojourn-Saturated" in response.headers
@@ -61,9 +61,14 @@ def test_node_asks_for_larger_batches_while_it_is_saturated(binaries, tmp_path):
         load.run(1, workers=CONNECTIONS)
         return is_asking()
 
-    with Cluster(binaries, tmp_path, eu=3) as cluster:
-        load = start_region(cluster, "http")
-        wait_until("the node reports its saturation", is_asking_after_a_burst)
+    with Cluster(binaries, tmp_path, eu=5, us=1) as cluster:
+        *nodes, remote = cluster.start().nodes
+        load = Load(cluster, "http", nodes=nodes)
+        load.log_in()
+        remote.kill()
+        limit_cpu(cluster, nodes, REGION_CORES)
+        with staying_healthy(nodes):
+            wait_until("the node reports its saturation", is_asking_after_a_burst)
         wait_until("the idle node no longer does", lambda: not is_asking())
 
 

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::time::Duration;
 
 use futures::FutureExt;
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -40,6 +41,12 @@ pub trait Spawn: Send + Sync + 'static {
     /// computation.
     fn run_cpu_bound(&self, work: &mut dyn FnMut()) {
         work();
+    }
+
+    /// Unstable. Returns for how long the average thread for async tasks has had work. It is zero in a simulation.
+    #[doc(hidden)]
+    fn busy_time(&self) -> Duration {
+        Duration::ZERO
     }
 }
 
@@ -91,5 +98,17 @@ impl Spawn for TokioSpawn {
             RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
             _ => work(),
         }
+    }
+
+    fn busy_time(&self) -> Duration {
+        let runtime = Handle::current();
+        // A single-threaded runtime may have a virtual clock, but its metrics use the real one.
+        if runtime.runtime_flavor() != RuntimeFlavor::MultiThread {
+            return Duration::ZERO;
+        }
+        let metrics = runtime.metrics();
+        let total: Duration =
+            (0..metrics.num_workers()).map(|it| metrics.worker_total_busy_duration(it)).sum();
+        total.div_f64(metrics.num_workers() as f64)
     }
 }

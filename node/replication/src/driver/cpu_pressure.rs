@@ -19,12 +19,18 @@ const PAUSE_MAX: Duration = Duration::from_millis(40);
 const SATURATED_LATENESS_MIN: Duration = Duration::from_millis(2);
 /// Limits each sample, so that one pause does not look like saturation.
 const LATENESS_SAMPLE_MAX: Duration = Duration::from_millis(4);
+/// Collecting messages shortens the queue of tasks, so a saturated node stays so while its threads work for this share of the time.
+const SATURATED_USE_PERCENT_MIN: u32 = 80;
 /// Messages that are further apart would gain little from waiting for each other.
 const MESSAGE_INTERVAL_MAX: Duration = Duration::from_millis(2);
 
 #[derive(Default)]
 pub(super) struct CpuPressure {
     mean_lateness: Duration,
+    is_saturated: bool,
+    /// The threads' busy time at `adjusted_at`.
+    busy_time: Duration,
+    has_fully_used_threads: bool,
     /// The messages since `adjusted_at`.
     message_count: u32,
     has_frequent_messages: bool,
@@ -37,7 +43,13 @@ pub(super) struct CpuPressure {
 
 impl CpuPressure {
     /// Returns whether the node is busy.
-    pub(super) fn record_tick(&mut self, lateness: Duration, lease_delay: Duration, now: Duration) -> bool {
+    pub(super) fn record_tick(
+        &mut self,
+        lateness: Duration,
+        lease_delay: Duration,
+        busy_time: Duration,
+        now: Duration,
+    ) -> bool {
         self.mean_lateness = (self.mean_lateness * 3 + lateness.min(LATENESS_SAMPLE_MAX)) / 4;
         if lateness >= BUSY_LATENESS_MIN {
             self.busy_until = now + BUSY_DURATION;
@@ -46,6 +58,9 @@ impl CpuPressure {
         if now >= self.adjusted_at + ADJUSTMENT_INTERVAL {
             self.has_frequent_messages =
                 MESSAGE_INTERVAL_MAX * std::mem::take(&mut self.message_count) >= now - self.adjusted_at;
+            let worked = busy_time.saturating_sub(std::mem::replace(&mut self.busy_time, busy_time));
+            self.has_fully_used_threads =
+                worked * 100 >= (now - self.adjusted_at) * SATURATED_USE_PERCENT_MIN;
             self.adjusted_at = now;
             self.pause = match is_busy {
                 true if lease_delay > LEASE_DELAY_TARGET => (self.pause * 2).clamp(FIRST_PAUSE, PAUSE_MAX),
@@ -53,6 +68,8 @@ impl CpuPressure {
                 false => self.pause / 2,
             };
         }
+        self.is_saturated =
+            self.mean_lateness >= SATURATED_LATENESS_MIN || self.is_saturated && self.has_fully_used_threads;
         is_busy
     }
 
@@ -61,12 +78,13 @@ impl CpuPressure {
     }
 
     pub(super) fn is_saturated(&self) -> bool {
-        self.mean_lateness >= SATURATED_LATENESS_MIN
+        self.is_saturated
     }
 
     /// Returns how long to collect messages before sending them. On average, one then waits as long as a task does anyway.
     pub(super) fn send_delay(&self) -> Option<Duration> {
-        (self.has_frequent_messages && self.is_saturated()).then_some(2 * self.mean_lateness)
+        (self.has_frequent_messages && self.is_saturated)
+            .then_some(2 * self.mean_lateness.max(SATURATED_LATENESS_MIN))
     }
 
     /// Returns when a link that has just applied a part may apply its next one.
@@ -91,13 +109,29 @@ mod tests {
             for _ in 0..ticks {
                 now += ADJUSTMENT_INTERVAL;
                 (0..messages_per_tick).for_each(|_| pressure.record_message());
-                pressure.record_tick(Duration::from_millis(lateness_ms), Duration::ZERO, now);
+                pressure.record_tick(Duration::from_millis(lateness_ms), Duration::ZERO, Duration::ZERO, now);
             }
             pressure.send_delay().map(|delay| delay.as_millis())
         };
         assert_eq!([delay_ms_after(50, 1, 99), delay_ms_after(1, 900, 99)], [None, None]);
         assert_eq!([delay_ms_after(9, 3, 99), delay_ms_after(9, 900, 99)], [Some(5), Some(7)]);
         assert_eq!([delay_ms_after(1, 900, 9), delay_ms_after(4, 1, 99)], [None, None]);
+    }
+
+    #[test]
+    fn fully_used_threads_prolong_saturation_but_do_not_start_it() {
+        let mut pressure = CpuPressure::default();
+        let (mut now, mut busy_time) = (Duration::ZERO, Duration::ZERO);
+        let mut is_saturated_after = |(lateness_ms, use_percent)| {
+            for _ in 0..9 {
+                now += ADJUSTMENT_INTERVAL;
+                busy_time += ADJUSTMENT_INTERVAL * use_percent / 100;
+                pressure.record_tick(Duration::from_millis(lateness_ms), Duration::ZERO, busy_time, now);
+            }
+            pressure.is_saturated()
+        };
+        let phases = [(1, 100), (3, 50), (1, 85), (1, 75), (1, 100)];
+        assert_eq!(phases.map(&mut is_saturated_after), [false, true, true, false, false]);
     }
 
     #[test]
@@ -110,6 +144,7 @@ mod tests {
                 pressure.record_tick(
                     Duration::from_millis(lateness_ms),
                     Duration::from_millis(delay_ms),
+                    Duration::ZERO,
                     now,
                 );
             }

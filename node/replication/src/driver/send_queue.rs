@@ -33,8 +33,9 @@ impl ReplicationContext {
         lease_delay: Duration,
         now: Duration,
     ) -> bool {
+        let busy_time = self.env.spawn.busy_time();
         let pressure = &mut self.state.lock().cpu_pressure;
-        let is_busy = pressure.record_tick(lateness, lease_delay, now);
+        let is_busy = pressure.record_tick(lateness, lease_delay, busy_time, now);
         self.is_cpu_saturated.store(pressure.is_saturated(), Ordering::Relaxed);
         is_busy
     }
