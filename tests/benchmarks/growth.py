@@ -27,7 +27,8 @@ LOGOUTS_PER_DAY = LOGINS_PER_DAY // 20
 SET_MEMBERS = 40_000
 SHRINKING_S = 100
 TURNS = 7
-COMMANDS_PER_TURN = 300
+# The kernel counts CPU time in steps of 10 ms.
+COMMANDS_PER_TURN = 1_500
 
 
 def log_in(user: str = "") -> Command:

@@ -91,6 +91,9 @@ def test_range_reads_see_a_write_to_many_shards_whole_or_not_at_all(cluster):
                 counts.add(client("ZCOUNT", "flipped", 1, 1))
         return counts
 
+    # The root must not change, or it alone would reveal a concurrent write.
+    with cluster.nodes[0].connect() as client:
+        client("ZADD", "flipped", *scored(range(-128, 0), 0))
     write(1)
     with ThreadPoolExecutor(5) as pool:
         writer = pool.submit(write, 50)

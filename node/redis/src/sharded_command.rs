@@ -19,8 +19,10 @@ use crate::script::ScriptExecutionPermit;
 
 const ROOT: ShardId = ShardId::Root(0);
 const CONCURRENT_READS_MAX: usize = 16;
-/// A command on more shards counts as a script. If it only reads, it takes no locks, which would stall all writes.
+/// A command on more shards counts as a script.
 const SMALL_COMMAND_SHARDS_MAX: usize = 1_024;
+/// If such a command only reads, and finds more members, it takes no locks, which would stall all writes.
+const ATOMIC_READ_MEMBERS_MAX: usize = 16_384;
 /// The limits of a transaction.
 const SHARDS_MAX: usize = 65_535;
 const SHARD_BYTES_MAX: usize = 256 << 20;
@@ -33,6 +35,8 @@ pub(super) struct ShardedCommand<'a> {
     scope: MemberScope<'a>,
     root: KeySnapshot,
     shards: Shards,
+    /// The name of each shard that was read, and its snapshot if it was live.
+    snapshots: Vec<(Bytes, Option<KeySnapshot>)>,
     /// Set if the command is large.
     script_slot: Option<ScriptExecutionPermit>,
 }
@@ -50,49 +54,53 @@ impl<'a> ShardedCommand<'a> {
             return Ok(None);
         };
         let scope = command.member_scope(args);
+        let (shards, snapshots) = Default::default();
         let mut this =
-            Self { client, permit, command, args, scope, root, shards: Shards::default(), script_slot: None };
-        if this.read_shards().await? == 0 {
+            Self { client, permit, command, args, scope, root, shards, snapshots, script_slot: None };
+        this.read_shards().await?;
+        if this.snapshots.is_empty() {
             return Ok(None);
         }
         if let Some(reply) = this.try_run_on_snapshots().await? {
             return Ok(Some(reply));
         }
-        let names: Vec<_> = std::mem::take(&mut this.shards).loaded_names().chain([name]).collect();
+        this.shards = Shards::default();
+        let names: Vec<_> = this.snapshots.drain(..).map(|(name, _)| name).chain([name]).collect();
         let run = |keys: &mut Transaction<'_>| Ok(this.run_handler(keys));
         client.run_transaction(permit, names, (this.access(), None), &WatchedKeyVersions::new(), run).await
     }
 
-    /// Reads the shards in the command's scope and the path to another member, level by level. Returns their number.
-    async fn read_shards(&mut self) -> CommandResult<usize> {
+    /// Reads the shards in the command's scope and the path to another member, level by level.
+    async fn read_shards(&mut self) -> CommandResult<()> {
         let server = &self.client.server_state;
         self.shards.add_snapshot(ROOT, Some(&self.root.record))?;
-        let mut count = 0;
         let mut bytes = 0;
         let mut search_steps = 0;
         loop {
             self.shards.request(ROOT, &self.scope);
             // The transaction would search too, but with a round of locks for each level. Once the empty shards are
             // detached, every path leads to a member.
-            if self.shards.is_complete() && search_steps < LEVELS_BELOW_ROOT {
+            let may_lack_members = self.scope.named_members().is_some();
+            if may_lack_members && self.shards.is_complete() && search_steps < LEVELS_BELOW_ROOT {
                 self.shards.request_any_other_member(ROOT, &self.scope);
                 search_steps += 1;
             }
             let level = self.shards.take_missing();
             if level.is_empty() {
-                return Ok(count);
+                return Ok(());
             }
-            count += level.len();
+            let count = self.snapshots.len() + level.len();
             if count > SMALL_COMMAND_SHARDS_MAX && self.script_slot.is_none() {
                 self.script_slot = Some(server.script_limiter.acquire_permit(self.client.user_name()).await?);
             }
             for chunk in level.chunks(CONCURRENT_READS_MAX) {
                 let names: Vec<_> = chunk.iter().map(|(_, name)| name.clone()).collect();
                 let snapshots = server.key_service.read_snapshots(self.permit, &names).await?;
-                for ((id, _), snapshot) in chunk.iter().zip(snapshots) {
+                for (((id, _), name), snapshot) in chunk.iter().zip(names).zip(snapshots) {
                     let record = snapshot.as_ref().map(|it| &it.record);
                     bytes += record.map_or(0, Bytes::len);
                     self.shards.add_snapshot(*id, record)?;
+                    self.snapshots.push((name, snapshot));
                 }
                 if count > SHARDS_MAX || bytes > SHARD_BYTES_MAX {
                     return fail_with_reply(format!(
@@ -110,24 +118,24 @@ impl<'a> ShardedCommand<'a> {
     /// That is between two commits, because a read waits for a staged key, and a commit stages all before it applies any.
     async fn are_snapshots_current(&self) -> CommandResult<bool> {
         let keys = &self.client.server_state.key_service;
-        let name = |id: ShardId| id.name().unwrap_or_else(|| Bytes::copy_from_slice(self.args[1]));
-        let (names, records): (Vec<_>, Vec<_>) =
-            self.shards.loaded_records().map(|(id, record)| (name(id), record)).unzip();
-        for (names, records) in names.chunks(CONCURRENT_READS_MAX).zip(records.chunks(CONCURRENT_READS_MAX)) {
-            let snapshots = keys.read_snapshots(self.permit, names).await?;
-            if !snapshots.iter().map(|it| it.as_ref().map(|it| &it.record)).eq(records.iter().copied()) {
+        for chunk in self.snapshots.chunks(CONCURRENT_READS_MAX) {
+            if !keys.are_records_unchanged(self.permit, chunk).await? {
                 return Ok(false);
             }
         }
-        Ok(keys.stages_all_commits())
+        // Expiry and a flush change no record. Neither ends a shard before its root.
+        let root = keys.read_snapshot(self.permit, Bytes::copy_from_slice(self.args[1])).await?;
+        Ok(root.is_some_and(|root| root.record == self.root.record) && keys.stages_all_commits())
     }
 
     /// Runs the command in a transaction that has at most one shard. Returns `None` if that is not enough.
     async fn try_run_on_snapshots(&self) -> CommandResult<Option<Reply>> {
+        let is_huge =
+            || self.script_slot.is_some() && self.shards.loaded_entry_count() > ATOMIC_READ_MEMBERS_MAX;
         let target = match (self.scope.named_members(), self.command.access.may_write) {
             (Some([member]), true) => Some(self.shards.locate(ROOT, member)),
             (Some([_]), false) => None,
-            (_, false) if self.script_slot.is_some() || self.are_snapshots_current().await? => None,
+            (_, false) if is_huge() || self.are_snapshots_current().await? => None,
             _ => return Ok(None),
         };
         if target.is_some_and(|id| id == ROOT || !self.shards.keeps_a_member(id, &self.scope)) {

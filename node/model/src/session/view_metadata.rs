@@ -1,4 +1,4 @@
-//! Reads what clients never see from an encoded record: its owner, login conflicts and tombstone counts.
+//! Reads what clients never see from an encoded record: its owner, login conflicts, tombstone counts and raw sets.
 
 use super::codec::{Decoder, RecordSection};
 use super::identity::{Identity, LoginAgreement};
@@ -89,6 +89,23 @@ impl<'a> SessionView<'a> {
             Ok(())
         })?;
         Ok(counts)
+    }
+
+    /// Unstable. Calls `visit` with the name of each set and each of its members, including those of the reserved set.
+    #[doc(hidden)]
+    pub fn for_each_set_member(&self, mut visit: impl FnMut(&[u8], &'a [u8])) -> Result<(), DecodeError> {
+        let mut decoder = self.advance_to_sets(Decoder::skip_attribute)?;
+        decoder.for_each_entry(RecordSection::Sets.is_in_mask(self.section_mask), |decoder, name| {
+            for _ in 0..decoder.reader.read_varint()? {
+                let mut is_live = false;
+                let member = decoder.reader.read_length_prefixed_slice()?;
+                decoder.for_each_member_addition(|_, is_active| is_live |= is_active)?;
+                if is_live {
+                    visit(name, member);
+                }
+            }
+            Ok(())
+        })
     }
 
     fn advance_to_attributes(&self) -> Result<Decoder<'a>, DecodeError> {

@@ -13,7 +13,7 @@ use sojourn_model::session::{DecodeLimits, SessionView};
 use sojourn_service::internal::shards::BRANCHES_SET;
 use sojourn_service::service::keys::RedisKeyView;
 
-use super::record::Shard;
+use super::record::{Branch, Shard};
 use super::{ShardId, Shards};
 
 /// The number of vacant shards from which a command's reads are worth a cleanup.
@@ -72,7 +72,18 @@ impl Shard {
     }
 
     pub(super) fn attached_children(&self) -> impl Iterator<Item = ShardId> {
-        self.branches.iter().flat_map(|branch| branch.children()).filter(|child| self.is_attached(*child))
+        self.branches.iter().flat_map(|branch| self.attached_children_in(*branch))
+    }
+
+    /// Equals [`Self::is_attached`] for each child, but reads the links only once.
+    pub(super) fn attached_children_in(&self, branch: Branch) -> impl Iterator<Item = ShardId> {
+        let (mut attached, mut detached) = (0_u16, 0_u16);
+        for link in &self.links {
+            let mask = if link.attached_ms.is_some() { &mut attached } else { &mut detached };
+            *mask |= branch.position_of(link.child).map_or(0, |position| 1 << position);
+        }
+        let mask = attached | !detached;
+        branch.children().zip(0..).filter(move |(_, position)| mask >> position & 1 == 1).map(|it| it.0)
     }
 
     pub(super) fn is_vacant(&self) -> bool {
@@ -147,7 +158,6 @@ pub(crate) fn plan_detachment(
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::record::Branch;
     use super::*;
 
     proptest! {
@@ -158,6 +168,17 @@ mod tests {
             let link = Link::decode(&input);
             prop_assert_eq!(link.is_some(), [16, 24].contains(&input.len()));
             prop_assert!(link.is_none_or(|link| link.encode() == input && Branch::decode(&input).is_none()));
+        }
+
+        #[test]
+        fn branch_lists_exactly_its_attached_children(
+            links in proptest::collection::vec((0..48_u128, any::<Option<u64>>()), 0..40),
+            id in 0..48_u128,
+        ) {
+            let links = links.into_iter().map(|(child, attached_ms)| Link { child, attached_ms }).collect();
+            let parent = Shard { links, ..Shard::default() };
+            let branch = Branch { kind: super::super::CollectionKind::Set, id };
+            prop_assert!(parent.attached_children_in(branch).eq(branch.children().filter(|it| parent.is_attached(*it))));
         }
     }
 

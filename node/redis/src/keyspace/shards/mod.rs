@@ -86,19 +86,14 @@ impl Shards {
         Ok(())
     }
 
-    pub(crate) fn loaded_names(&self) -> impl Iterator<Item = Bytes> {
-        self.loaded.keys().filter_map(|id| id.name())
-    }
-
-    /// A shard that is not live has no record.
-    pub(crate) fn loaded_records(&self) -> impl Iterator<Item = (ShardId, Option<&Bytes>)> {
-        self.loaded.iter().map(|(id, shard)| (*id, shard.record.as_ref()))
-    }
-
     /// Returns whether a shard has a member before and after a write to one, which proves that the key continues to exist.
     pub(crate) fn keeps_a_member(&self, id: ShardId, scope: &MemberScope<'_>) -> bool {
         let removals = usize::from(matches!(scope, MemberScope::Removal(_)));
         self.loaded.get(&id).is_some_and(|shard| shard.entries.len() > removals)
+    }
+
+    pub(crate) fn loaded_entry_count(&self) -> usize {
+        self.loaded.values().map(|shard| shard.entries.len()).sum()
     }
 
     pub(crate) fn is_complete(&self) -> bool {
@@ -220,7 +215,7 @@ impl Shards {
                 let is_attached = |child: &ShardId| shard.is_attached(*child);
                 match member {
                     Some(member) => stack.extend(Some(branch.child_for(member)).filter(is_attached)),
-                    None => stack.extend(branch.children().filter(is_attached)),
+                    None => stack.extend(shard.attached_children_in(*branch)),
                 }
             }
         }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sojourn_base::status::Failure;
-use sojourn_model::session::view::SessionFieldView;
 use sojourn_model::session::{DecodeLimits, RedisKeyGeneration, SessionView};
 use sojourn_service::internal::shards::{BRANCHES_SET, SCORED_MEMBERS_SET};
 use sojourn_service::service::keys::REDIS_SET_STORAGE_NAME;
@@ -74,6 +73,11 @@ impl Branch {
 
     pub(super) fn children(self) -> impl Iterator<Item = ShardId> {
         (0..SHARDS_PER_BRANCH).map(move |digit| ShardId::Child(self.id ^ u128::from(digit)))
+    }
+
+    /// Returns the position of a shard among [`Self::children`].
+    pub(super) fn position_of(self, child: u128) -> Option<u8> {
+        u8::try_from(self.id ^ child).ok().filter(|digit| *digit < SHARDS_PER_BRANCH)
     }
 
     pub(super) fn child_for(self, member: &[u8]) -> ShardId {
@@ -151,10 +155,20 @@ pub(super) struct Shard {
 
 impl Shard {
     pub(super) fn decode(record: Option<&Bytes>) -> Result<Self, Failure> {
-        let [members, scored, branches] =
-            read_sets(record, [REDIS_SET_STORAGE_NAME, SCORED_MEMBERS_SET, BRANCHES_SET])?;
-        let links = branches.iter().filter_map(|it| Link::decode(it)).collect();
-        let mut branches: Vec<_> = branches.iter().filter_map(|it| Branch::decode(it)).collect();
+        let (mut members, mut scored, mut links) = (Vec::new(), Vec::new(), Vec::new());
+        let mut branches = Vec::new();
+        if let Some(record) = record {
+            SessionView::open(record, &DecodeLimits::default())?.for_each_set_member(|set, member| {
+                if set == BRANCHES_SET.as_bytes() {
+                    links.extend(Link::decode(member));
+                    branches.extend(Branch::decode(member));
+                } else if set == SCORED_MEMBERS_SET.as_bytes() {
+                    scored.push(record.slice_ref(member));
+                } else if set == REDIS_SET_STORAGE_NAME.as_bytes() {
+                    members.push(record.slice_ref(member));
+                }
+            })?;
+        }
         let (kind, entries) = match (members.is_empty(), scored.is_empty()) {
             (false, _) => (Some(CollectionKind::Set), members),
             (true, false) => (Some(CollectionKind::SortedSet), scored),
@@ -187,11 +201,9 @@ pub(super) fn read_sets<const N: usize>(
 ) -> Result<[Vec<Bytes>; N], Failure> {
     let mut sets = names.map(|_| Vec::new());
     if let Some(record) = record {
-        SessionView::open(record, &DecodeLimits::default())?.for_each_entry(&[""; 0], |entry| {
-            if let SessionFieldView::Set(name, members) = entry
-                && let Some(index) = names.iter().position(|wanted| *wanted == name)
-            {
-                sets[index] = members;
+        SessionView::open(record, &DecodeLimits::default())?.for_each_set_member(|set, member| {
+            if let Some(index) = names.iter().position(|name| name.as_bytes() == set) {
+                sets[index].push(record.slice_ref(member));
             }
         })?;
     }

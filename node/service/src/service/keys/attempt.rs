@@ -178,6 +178,14 @@ impl RedisFastPathContext<'_> {
         Ok(RequestMethod::Get)
     }
 
+    /// Returns whether [`Self::attempt_read`] would find exactly `record`, without decoding it.
+    pub(super) fn would_read(&self, key: Key, record: &Bytes) -> bool {
+        let engine = &self.service.coordinator.engine;
+        self.partition_ownership.may_read_locally(engine.partition_for_key(&key), self.started_at)
+            && !self.service.replication.staged_keys().contains(&key)
+            && engine.try_inspect_record(key, |stored| stored == Some(record)) == Some(true)
+    }
+
     pub(super) fn attempt_write(
         &mut self,
         requester: Requester<'_>,

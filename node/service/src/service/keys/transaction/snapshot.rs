@@ -23,12 +23,14 @@ pub struct KeySnapshot {
     pub record: Bytes,
     status: RedisKeyStatus,
     record_key: Key,
+    /// Whether this node's own record decided, without the copies of other nodes or hash secrets.
+    is_local: bool,
 }
 
 impl KeySnapshot {
-    fn if_live(key: &RedisKeyView<'_>) -> Option<Self> {
+    fn if_live(key: &RedisKeyView<'_>, is_local: bool) -> Option<Self> {
         let record = key.live_key.as_ref()?.record_view.record().clone();
-        Some(Self { record, status: key.status, record_key: key.record_key })
+        Some(Self { record, status: key.status, record_key: key.record_key, is_local })
     }
 
     /// Returns the key as a handler would have seen it, but without its user.
@@ -66,7 +68,7 @@ impl RedisKeyService {
             let batch = self.begin_batch(permit.namespace());
             for (name, snapshot) in names.iter().zip(&mut snapshots) {
                 let copy = |key: &mut RedisKeyView<'_>, _: &KeyRequestContext<'_>| {
-                    *snapshot = KeySnapshot::if_live(key);
+                    *snapshot = KeySnapshot::if_live(key, true);
                     None
                 };
                 let key = self.record_key(permit.namespace(), name);
@@ -79,6 +81,29 @@ impl RedisKeyService {
             waiting.into_iter().map(|(name, snapshot)| self.wait_for_snapshot(permit, name, snapshot));
         try_join_all(waiting.map(Box::pin).collect::<Vec<_>>()).await?;
         Ok(snapshots)
+    }
+
+    /// Unstable. Returns whether the keys with these names still have the records of their snapshots. A key that has expired or
+    /// was flushed may count as unchanged.
+    #[doc(hidden)]
+    pub async fn are_records_unchanged(
+        self: &Arc<Self>,
+        permit: &RequestPermit<'_>,
+        snapshots: &[(Bytes, Option<KeySnapshot>)],
+    ) -> Result<bool, Failure> {
+        let (names, records): (Vec<_>, Vec<_>) = {
+            let batch = self.begin_batch(permit.namespace());
+            let is_stored = |it: &KeySnapshot| {
+                it.is_local && batch.as_ref().is_some_and(|batch| batch.would_read(it.record_key, &it.record))
+            };
+            let in_doubt = snapshots.iter().filter(|(_, snapshot)| !snapshot.as_ref().is_some_and(is_stored));
+            in_doubt.map(|(name, snapshot)| (name.clone(), snapshot.as_ref().map(|it| &it.record))).unzip()
+        };
+        if names.is_empty() {
+            return Ok(true);
+        }
+        let current = self.read_snapshots(permit, &names).await?;
+        Ok(current.iter().map(|it| it.as_ref().map(|it| &it.record)).eq(records))
     }
 
     /// Unstable. Returns whether this region stages every commit of several keys, so that reads need no locks to see it
@@ -97,7 +122,7 @@ impl RedisKeyService {
         snapshot: &mut Option<KeySnapshot>,
     ) -> Result<(), Failure> {
         let copy = |keys: Vec<(&[u8], RedisKeyView<'_>)>, _: &KeyRequestContext<'_>| {
-            *snapshot = keys.first().and_then(|(_, key)| KeySnapshot::if_live(key));
+            *snapshot = keys.first().and_then(|(_, key)| KeySnapshot::if_live(key, false));
             CommandHandlerOutcome::Commit(Vec::new())
         };
         let read = |deadline| async move {
