@@ -1,6 +1,8 @@
-"""An evicted node forwards requests to replicas that may lack its latest sessions."""
+"""A node that replicates nothing must not make a session look unknown (G4)."""
 
 import json
+import time
+from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -27,33 +29,57 @@ def give_target_only_inbound_links(region: Region) -> None:
         for host in region.others:
             blocks.enter_context(inbound_blocked(host, [region.target]))
         node.start(node.binaries)
-        peers = len(region.others)
+        peers = len(region.cluster.nodes) - 1
         wait_until("all links open", lambda: node.metric("sojourn_peer_connected") == peers, ignore=(OSError,))
     region.cluster.settle()
 
 
-@pytest.mark.parametrize("size", [3, 5], ids="{}_nodes".format)
-def test_evicted_node_does_not_deny_a_session_that_only_it_has(binaries: Path, tmp_path: Path, size: int) -> None:
-    cluster = Cluster(binaries, tmp_path, eu=size)
-    region = Region(cluster)
-
-    def call(node: Node, method: str, **fields: str) -> Any:
-        path = f"sojourn.session.v1.SessionService/{method}"
-        return json.loads(call_api(node.api_port, cluster.api_key, path, {"namespace": NAMESPACE, **fields}, None).body)
-
-    with private_network(region.hosts), cluster:
-        region.start(FAIL_CLOSED, with_control=False)
+@pytest.fixture(params=[{"eu": 3}, {"eu": 5}, {"eu": 5, "us": 1}], ids=["3_nodes", "5_nodes", "other_region_down"])
+def region(request: pytest.FixtureRequest, binaries: Path, tmp_path: Path) -> Iterator[Region]:
+    region = Region(Cluster(binaries, tmp_path, **request.param))
+    with private_network(region.hosts), region.cluster:
+        region.start(FAIL_CLOSED + "api.adopted_ids_allowed = true\n", with_control=False)
         give_target_only_inbound_links(region)
-        evicted = region.target.node
-        # The node now replicates nothing, but can still forward requests.
-        with inbound_connections_cut(region.target, region.others):
-            session_id = call(evicted, "Create")["sessionId"]
+        yield region
 
-            def is_read_rejected() -> bool:
-                reason = call(evicted, "Get", sessionId=session_id).get("reason")
-                assert reason != "SESSION_NOT_FOUND"
-                return reason is not None
 
-            wait_until("the node stops serving the session", is_read_rejected)
-        cluster.settle()
-        assert "session" in call(region.others[0].node, "Get", sessionId=session_id)
+def call(region: Region, node: Node, method: str, **fields: object) -> Any:
+    path = f"sojourn.session.v1.SessionService/{method}"
+    request = {"namespace": NAMESPACE, **fields}
+    return json.loads(call_api(node.api_port, region.cluster.api_key, path, request, None).body)
+
+
+def switch_options(is_switch: bool) -> dict[str, int]:
+    return {"switchedAtMs": int(time.time() * 1_000) - 60_000} if is_switch else {}
+
+
+@pytest.mark.parametrize("is_switch", [False, True], ids=["create", "switch"])
+def test_generated_id_is_not_issued_without_a_second_copy(region: Region, is_switch: bool) -> None:
+    options = {**switch_options(is_switch), "loginProof": "none" if is_switch else ""}
+    with region.other_regions_down(), inbound_connections_cut(region.target, region.others):
+        assert call(region, region.target.node, "Create", **options).get("reason") == "NOT_READY"
+
+
+@pytest.mark.parametrize("is_switch", [False, True], ids=["create", "switch"])
+def test_evicted_node_neither_confirms_nor_denies_a_session_that_only_it_has(region: Region, is_switch: bool) -> None:
+    evicted = region.target.node
+    other = region.others[0].node
+    # The node now replicates nothing, but can still forward requests.
+    with region.other_regions_down(), inbound_connections_cut(region.target, region.others):
+        # Of five nodes, it stores only some sessions itself.
+        for index in range(64):
+            session_id = f"generated-by-a-framework-{index}"
+            created = call(region, evicted, "Create", adoptedSessionId=session_id, **switch_options(is_switch))
+            if "reason" in created:
+                break
+            assert "session" in call(region, other, "Get", sessionId=session_id)
+        assert created.get("reason") == "TIMED_OUT"
+
+        def is_read_rejected() -> bool:
+            reason = call(region, evicted, "Get", sessionId=session_id).get("reason")
+            assert reason != "SESSION_NOT_FOUND"
+            return reason is not None
+
+        wait_until("the node stops serving the session", is_read_rejected)
+    region.cluster.settle()
+    assert "session" in call(region, other, "Get", sessionId=session_id)

@@ -127,26 +127,18 @@ impl SessionRequestService {
                 response => return response,
             }
         }
-        match (new_session, operation) {
-            (Some((id, target)), SessionOperation::Create(create)) if id_options.switched_at_ms != 0 => {
-                Box::pin(self.adopt_session(
-                    RoutedRequest { session_id: &id, ..route },
-                    target,
-                    create,
-                    deadline,
-                ))
-                .await
+        let Some((id, target_session)) = new_session else {
+            return self.run_trying_each_id_hash_secret(route, operation, deadline).await;
+        };
+        let context = RequestContext { namespace, target_session, operation };
+        match context.operation {
+            SessionOperation::Create(create) if id_options.switched_at_ms != 0 => {
+                let route = RoutedRequest { session_id: &id, ..route };
+                let response = Box::pin(self.adopt_session(route, target_session, create, deadline)).await?;
+                self.confirm_new_id(context, &response.outcome, deadline).await?;
+                Ok(response)
             }
-            (Some((id, target_session)), operation) => {
-                self.run_operation_with_new_session_id(
-                    RequestContext { namespace, target_session, operation },
-                    id,
-                    &id_options,
-                    deadline,
-                )
-                .await
-            }
-            (None, operation) => self.run_trying_each_id_hash_secret(route, operation, deadline).await,
+            _ => self.run_operation_with_new_session_id(context, id, &id_options, deadline).await,
         }
     }
 

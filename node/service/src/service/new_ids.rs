@@ -31,14 +31,34 @@ impl SessionRequestService {
             .run_on_coordinator(context, WaitReason::AdmissionControl, id_options, deadline)
             .await
             .map_err(|failure| failure.with_new_session_id(&new_session_id))?;
-        // A rotation cannot be undone, and a client knows the ID that it has supplied.
-        if let OperationOutcome::Created(write) | OperationOutcome::Rotated(write) = &response.outcome
-            && !self.wait_for_second_copy(&write.causal_token, deadline).await?
-            && matches!(context.operation, SessionOperation::Create(create) if create.is_new_id)
-        {
-            return Err(Box::pin(self.abandon_new_session(context, deadline)).await);
-        }
+        self.confirm_new_id(context, &response.outcome, deadline).await?;
         Ok(SessionResponse { new_session_id, ..response })
+    }
+
+    /// Waits until a second replica has a new ID, and fails a creation if none confirms it.
+    pub(super) async fn confirm_new_id(
+        &self,
+        context: RequestContext<'_>,
+        outcome: &OperationOutcome,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let (OperationOutcome::Created(write) | OperationOutcome::Rotated(write)) = outcome else {
+            return Ok(());
+        };
+        if self.wait_for_second_copy(&write.causal_token, deadline).await? {
+            return Ok(());
+        }
+        match context.operation {
+            SessionOperation::Create(create) if create.is_new_id => {
+                Err(Box::pin(self.abandon_new_session(context, deadline)).await)
+            }
+            // The client may repeat its own ID at another node, and a tombstone would end that session.
+            SessionOperation::Create(_) => {
+                Err(Failure::new(Reason::TimedOut, "no other replica has confirmed the new session"))
+            }
+            // A rotation cannot be undone. The other replicas know the session, so they do not deny its new ID.
+            _ => Ok(()),
+        }
     }
 
     async fn wait_for_second_copy(&self, causal_token: &[u8], deadline: Deadline) -> Result<bool, Failure> {
