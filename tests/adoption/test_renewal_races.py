@@ -46,10 +46,11 @@ def test_one_of_two_revocations_of_an_unknown_id_reports_the_other(nodes):
 
 def test_revocation_that_races_with_an_adoption_ends_it(nodes):
     def race(node, session_id):
-        concurrently(
+        _, logout = concurrently(
             lambda: node.adopt(session_id, "racing"),
             lambda: node.attempt("Revoke", sessionId=session_id, reason="logout"),
         )
+        assert "error" not in logout or summarize(logout) == "SESSION_NOT_FOUND"
         wait_until_all_show(nodes, session_id, REVOKED)
 
     for number in range(ROUNDS):

@@ -24,11 +24,14 @@ pub(super) fn import_session(
     let may_end_live_copy = imported.may_be_outlived_by_stale_copy()
         && existing.as_ref().is_some_and(|it| it.liveness(ctx.now_ms) == SessionValidity::Live);
     let restarts_retention = may_end_live_copy && imported.retained_until_ms() <= ctx.now_ms;
+    let mut is_local_logout = false;
     if let SessionState::Revoked(revocation) = &mut imported.root {
+        // A tombstone that this node has just built has no timestamp yet.
+        let is_new = revocation.stamp.hlc == 0;
+        is_local_logout = is_new && !imported.birth.created.origin.is_from_another_cluster();
         // A receipt waits for the revocation's dot, so that dot must be a write that this cluster replicates.
         (revocation.stamp.origin, revocation.seq) = (ctx.dot.origin, ctx.dot.seq);
-        // A tombstone that this node has just built has no timestamp yet.
-        if revocation.stamp.hlc == 0 || restarts_retention {
+        if is_new || restarts_retention {
             revocation.stamp = ctx.stamp;
         }
     }
@@ -43,6 +46,8 @@ pub(super) fn import_session(
                 && !is_revoked_by_id(&state, &imported) => {}
         SessionValidity::Revoked => return Err(SessionCommandError::Revoked),
         SessionValidity::Partial if !is_tombstone => return Err(SessionCommandError::Partial),
+        // The logout of an unknown ID also ends a session that was adopted or restored while it ran.
+        _ if is_local_logout => {}
         // Sessions that two clusters created independently under the same key must not be merged. The
         // exception is a tombstone with the same creation time: it is this session, imported into another
         // cluster and revoked there.

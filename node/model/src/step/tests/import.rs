@@ -1,6 +1,7 @@
 //! Tests importing an exported session over each kind of existing state.
 
 use super::*;
+use crate::session::{CreationMetadata, Revocation};
 
 fn import_command(session: &Session) -> Command {
     Command::Merge(Box::new(session.clone()))
@@ -111,4 +112,19 @@ fn does_not_merge_sessions_from_different_clusters() {
         "a write after an import must not reuse a dot"
     );
     assert_eq!(merged, written);
+}
+
+#[test]
+fn logout_of_an_unknown_id_ends_a_foreign_session_that_has_just_arrived() {
+    let local = session_with_content();
+    let foreign = local.with_renamed_origins(&|origin| origin.to_imported_origin(&[7; 16])).unwrap();
+    let placeholder = Session::new(CreationMetadata { created: stamp(START_MS + 3), ..new_session().birth });
+    let merge_tombstone = |hlc| {
+        let revocation =
+            Revocation { stamp: Stamp { hlc, origin: origin(1) }, seq: 1, reason: "logout".into() };
+        step_at(Some(&foreign), 4, 4, &import_command(&placeholder.to_derived_tombstone(revocation)))
+    };
+    assert_eq!(merge_tombstone(0).unwrap().state.liveness(START_MS + 4), SessionValidity::Revoked);
+    // An exported tombstone has a timestamp, and belongs to another session.
+    assert_eq!(merge_tombstone(stamp(START_MS + 3).hlc), Err(SessionCommandError::AlreadyExists));
 }
