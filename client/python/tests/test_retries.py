@@ -21,6 +21,9 @@ def node_error(status, code, reason):
     return status, json.dumps({"code": code, "reason": reason, "message": ""}).encode()
 
 
+MISSED_QUORUM = node_error(504, "deadline_exceeded", "CONSISTENCY_NOT_REACHED")
+
+
 def test_a_connection_is_reused_after_a_chunked_response(connect, proxy):
     client = connect(proxy.url)
     proxy.faults = ["chunk"]
@@ -69,6 +72,32 @@ def test_a_login_with_a_lost_response_creates_one_session(connect, eu, proxy):
     with pytest.raises(sojourn.OutcomeUnknownError):
         connect(proxy.url).create(login=user)
     assert len(list(eu.list_sessions(user))) == 1
+
+
+def test_a_missed_local_quorum_gets_the_rest_of_the_timeout(connect, eu, proxy):
+    proxy.faults = [MISSED_QUORUM]
+    session = eu.create()
+    connect([proxy.url, US]).update(session.id, {"a": 1}, consistency="local_quorum", timeout=30)
+    first, second = proxy.requests
+    assert first.message == second.message
+    assert int(first.headers["Connect-Timeout-Ms"]) < 15_000 < int(second.headers["Connect-Timeout-Ms"])
+    assert eu.get(session.id).attributes == {"a": 1}
+
+
+@pytest.mark.parametrize("fault", [MISSED_QUORUM, "drop", (502, b"")])
+def test_a_failed_wait_for_the_quorum_still_reports_the_applied_write(connect, eu, proxy, fault):
+    proxy.faults = [MISSED_QUORUM, fault]
+    with pytest.raises(sojourn.ConsistencyNotReachedError):
+        connect([proxy.url, US]).update(eu.create().id, {"a": 1}, consistency="local_quorum")
+    assert len(proxy.requests) == 2
+
+
+@pytest.mark.parametrize("options", [{}, {"consistency": "local_quorum", "increment": {"n": 1}}])
+def test_no_other_write_is_repeated_after_a_missed_quorum(connect, eu, proxy, options):
+    proxy.faults = [MISSED_QUORUM]
+    with pytest.raises(sojourn.ConsistencyNotReachedError):
+        connect(proxy.url).update(eu.create().id, {"a": 1}, **options)
+    assert len(proxy.requests) == 1
 
 
 def test_a_rejected_write_is_retried(connect, eu, proxy):

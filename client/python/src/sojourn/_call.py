@@ -83,8 +83,15 @@ class Call(Generic[T]):
 
     @property
     def waits_for_regions(self) -> bool:
-        level = self.message.get("options", {}).get("consistency")
-        return self.message.get("wait") is not None or level in ("CONSISTENCY_EACH_QUORUM", "CONSISTENCY_ALL")
+        return self.message.get("wait") is not None or self._level in ("CONSISTENCY_EACH_QUORUM", "CONSISTENCY_ALL")
+
+    @property
+    def waits_for_local_quorum(self) -> bool:
+        return self._level == "CONSISTENCY_LOCAL_QUORUM"
+
+    @property
+    def _level(self) -> str:
+        return str(self.message.get("options", {}).get("consistency", ""))
 
 
 def checked(options: CallOptions, allowed: type) -> CallOptions:

@@ -88,6 +88,7 @@ class RetryingRequest:
                 share = remaining / 2 if has_next else remaining
                 timeout = min(self._settings.attempt_timeout * 2**round_number, share)
                 outcome = yield from self._try_node(node, timeout, has_other_nodes=len(nodes) > 1)
+                outcome = yield from self._await_missed_quorum(node, outcome)
                 if isinstance(outcome, Reply):
                     self._nodes.observe_routes_epoch(outcome.routes_epoch)
                 if isinstance(outcome, Reply) and outcome.status == 200:
@@ -134,6 +135,20 @@ class RetryingRequest:
         if isinstance(outcome, Failure) and not self._is_idempotent:
             resend.required_address = outcome.address
         return (yield from _send(resend))
+
+    def _await_missed_quorum(self, node: Endpoint, outcome: Outcome) -> Steps[Outcome]:
+        """Gives the rest of the timeout to a write that has missed its quorum within the time of one attempt.
+
+        Waiting for a silent replica's eviction can use up that time. The write is idempotent, so repeating it is safe.
+        """
+        if self._uses_whole_timeout or not self._call.waits_for_local_quorum or not _has_missed_quorum(outcome):
+            return outcome
+        remaining = self._deadline - time.monotonic()
+        if remaining <= 0:
+            return outcome
+        repeated = yield from _send(self._attempt(node, remaining, needs_new_connection=False))
+        # Any other error would hide that the write was applied.
+        return repeated if isinstance(repeated, Reply) and repeated.status == 200 else outcome
 
     def _check_liveness(self, node: Endpoint, timeout: float) -> Steps[Failure | None]:
         """Detects a hanging node while the request can still go elsewhere."""
@@ -208,6 +223,12 @@ def _send(attempt: Attempt) -> Steps[Outcome]:
 def _is_turned_away(reply: Reply) -> bool:
     """Whether another node has the address, or the node lacks the API key. A 401 with an epoch came after admission."""
     return reply.status == 421 or (reply.status == 401 and reply.routes_epoch is None)
+
+
+def _has_missed_quorum(outcome: Outcome) -> bool:
+    if isinstance(outcome, Failure) or outcome.status == 200:
+        return False
+    return isinstance(decode.response(outcome.body, decode.error), ConsistencyNotReachedError)
 
 
 def _is_connection_lost(outcome: Outcome) -> bool:
