@@ -1,7 +1,5 @@
 """The Rust client with one host name for several nodes."""
 
-import signal
-
 import pytest
 
 from tests.support import tools
@@ -15,10 +13,6 @@ FORM = [("Content-Type", "application/x-www-form-urlencoded")]
 
 @pytest.mark.parametrize("moment", ["before the start", "after the start", "after a request", "before a write"])
 def test_frozen_node_at_the_first_address_fails_no_login(binaries, stack, tmp_path, moment):
-    def freeze():
-        first.process.send_signal(signal.SIGSTOP)
-        stack.callback(first.process.send_signal, signal.SIGCONT)
-
     def log_in():
         assert fetch(port, "/login", FORM, b"user=ada").status < 400
 
@@ -36,12 +30,12 @@ def test_frozen_node_at_the_first_address_fails_no_login(binaries, stack, tmp_pa
     env = {"LD_PRELOAD": "libnss_wrapper.so", "NSS_WRAPPER_HOSTS": hosts, "SHOP_PORT": port}
     env |= {"SOJOURN_URL": f"http://localhost:{first.api_port}", "SOJOURN_API_KEY": cluster.api_key}
     if moment == "before the start":
-        freeze()
+        stack.enter_context(first.frozen())
     shop = stack.enter_context(running(binaries / "examples/shop", env=env, log=log))
     wait_for_server(shop, log, lambda: "listening" in log.read_text())
     if moment != "after the start":
         log_in()
-    freeze()
+    stack.enter_context(first.frozen())
     if moment == "before a write":
         # The frozen node has received this write, so no other node may repeat it.
         assert fetch(port, "/cart", FORM, b"item=tea").status == 500

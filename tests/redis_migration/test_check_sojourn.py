@@ -51,11 +51,33 @@ def warnings(cluster):
     }
 
 
-def wait_for_warning(cluster, text, nodes="eu-1, eu-2, eu-3"):
+def wait_for_warning(cluster, text, nodes="eu-1, eu-2, eu-3", traffic=lambda: None):
+    """Repeats `traffic` meanwhile.
+
+    A node samples only the writes that it runs, and may run none of one burst: the client's node runs all of them
+    while it waits for a lease, and an evicted node owns no key.
+    """
+
     def is_reported():
+        traffic()
         return any(text in problem and about == nodes for problem, about in warnings(cluster).items())
 
     wait_until(f"doctor reports {text!r} for {nodes}", is_reported, interval=0.2)
+
+
+def follow_recommendation(cluster, finding):
+    """Returns when every node has the rule. The end of a warning does not show that, because a node may have had none."""
+
+    def rules():
+        found = set()
+        for node in cluster.nodes:
+            with node.connect() as client:
+                found.add(client.text("INFO", "key_rules"))
+        return found
+
+    (before,) = rules()
+    run_recommended_command(cluster, finding)
+    wait_until("every node has the rule", lambda: before not in rules())
 
 
 def test_a_default_site_gets_no_warning(binaries, cluster, site):
@@ -75,16 +97,19 @@ def test_a_default_site_gets_no_warning(binaries, cluster, site):
 
 
 def test_the_recommended_rules_make_logouts_final_and_global(binaries, cluster, site):
+    def add_sessions():
+        site.add_homemade_sessions(prefix, 60, loggedIn=True)
+        site.add_express_sessions("shop:sess:", 60, user_field="accountId")
+
     prefix = "my shop|{login}:"
     url = url_of(cluster.nodes[1])
-    site.add_homemade_sessions(prefix, 60, loggedIn=True)
-    site.add_express_sessions("shop:sess:", 60, user_field="accountId")
+    add_sessions()
     found = problems(check(binaries, url, status=1))
     assert set(found) == {("logout_not_final", prefix), ("user_unreadable", "shop:sess:")}
     for finding in found.values():
-        wait_for_warning(cluster, finding["command"])
+        wait_for_warning(cluster, finding["command"], traffic=add_sessions)
     for finding in found.values():
-        run_recommended_command(cluster, finding)
+        follow_recommendation(cluster, finding)
     wait_until("doctor's warnings have ended", lambda: not warnings(cluster))
     key = site.add_homemade_sessions(prefix)[0]
     site.add_express_sessions("shop:sess:", user_field="accountId")
@@ -115,8 +140,8 @@ def test_a_recommended_user_path_keeps_those_that_work(binaries, cluster, site):
     url = url_of(cluster.nodes[1])
     finding = problems(check(binaries, url, status=1))["user_unreadable", "sess:"]
     wait_until("doctor reports it", lambda: warnings(cluster))
-    run_recommended_command(cluster, finding)
-    wait_until("every node has the rule", lambda: not warnings(cluster))
+    follow_recommendation(cluster, finding)
+    wait_until("doctor's warning has ended", lambda: not warnings(cluster))
     site.send(("FLUSHDB",))
     add_sessions()
     cluster.cli("principal", "logout", USERS[0], "--namespace", "redis")
@@ -142,9 +167,10 @@ def test_reports_rejected_commands_of_other_nodes_and_missing_nodes(binaries, cl
 
 def test_spring_without_an_index_is_reported_and_no_secret_is_printed(binaries, cluster, site):
     site.add_spring_sessions("indexed", 60, is_indexed=True)
-    site.add_spring_sessions("spring:session", 90, is_indexed=False)
     site.add_keys_named_after_users()
-    wait_for_warning(cluster, "indexed repository")
+    wait_for_warning(
+        cluster, "indexed repository", traffic=lambda: site.add_spring_sessions("spring:session", 90, is_indexed=False)
+    )
     assert ['"spring:session:sessions:"' in problem for problem in warnings(cluster)] == [True]
     site.assert_no_secret_in(check_as_text(binaries, url_of(cluster.nodes[1]), status=1))
     site.assert_no_secret_in(site.client.text("INFO", "usage"))
@@ -167,7 +193,7 @@ def test_the_rules_of_the_target_apply_to_redis(binaries, cluster, stack):
     url = f"127.0.0.1:{port}"
     site.add_homemade_sessions("configured:")
     site.add_homemade_sessions("login:")
-    run_recommended_command(cluster, problems(check(binaries, url, status=1))["logout_not_final", "login:"])
+    follow_recommendation(cluster, problems(check(binaries, url, status=1))["logout_not_final", "login:"])
     selected = json.loads(run(*cluster.command, "check", "redis", url, "--json", status=1))
     assert set(problems(selected)) == {("logout_not_final", "*:")}
     report = check(binaries, url, "--to", url_of(cluster.nodes[0]))
