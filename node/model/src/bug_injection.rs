@@ -186,8 +186,11 @@ injected_bugs! {
         CreationIsNotDated "creation-is-not-dated" "A new Redis key gets no dated generation, so its record stays for months after it has expired (G8).",
         MarkerGoesBeforeScan "marker-goes-before-scan" "The marker of a Redis logout is collected before the renamed keys have their tombstones (G2).",
         VacantShardIsNotAttached "vacant-shard-is-not-attached" "A member is added to an empty shard while another region detaches that shard (G6).",
-        // Marked attempts.
+        // Late attempts.
         FirstAttemptNeedsNoLease "first-attempt-needs-no-lease" "A node that resumes applies a first attempt whose retry it has missed (G6).",
+        ClaimSkipsSilentMembers "claim-skips-silent-members" "A node that resumes applies an unmarked attempt before its peers can report the retry (G6).",
+        RetryLeavesRegion "retry-leaves-region" "A node that resumes forwards a late attempt to another region, which applies it again (G6).",
+        ClaimNeverAges "claim-never-ages" "A node that was paused between its claim and its commit applies a write whose retry it has missed (G6).",
         // Joining nodes.
         NewcomerLinksEarly "newcomer-links-early" "A new node opens links before it knows its region, so its in-sync set ignores them (I17).",
         NewcomerStaysUnknown "newcomer-stays-unknown" "A node that the Raft leader cannot reach keeps rejecting a new neighbor (G7).",

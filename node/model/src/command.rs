@@ -7,7 +7,8 @@ use bytes::Bytes;
 
 use crate::session::codec::excerpt::FieldsToDecode;
 use crate::session::{
-    AuthState, Dot, RedisKeyGeneration, Session, SessionFieldName, SessionIdSecretHash, Value,
+    AuthState, Dot, LiveSessionBody, RedisKeyGeneration, Register, Session, SessionFieldName,
+    SessionIdSecretHash, Value,
 };
 
 #[doc(hidden)]
@@ -249,6 +250,13 @@ impl AttributePrecondition {
     #[must_use]
     pub fn same_login() -> Self {
         Self { name: "".into(), value: None }
+    }
+
+    /// Unstable. Returns whether a session with this content meets the condition.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_met_by(&self, body: &LiveSessionBody) -> bool {
+        body.attributes.get(&self.name).and_then(Register::value) == self.value.as_ref()
     }
 }
 

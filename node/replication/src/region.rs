@@ -78,6 +78,12 @@ impl PartitionOwnershipView {
             && self.owner(partition) == PartitionOwner::ThisNode
     }
 
+    /// Unstable. Returns the monotonic time from which this node may no longer read its own copies.
+    #[doc(hidden)]
+    pub fn read_lease_expires_at(&self) -> Duration {
+        self.read_and_write_leases.may_serve_local_reads_until
+    }
+
     /// Unstable. Returns the monotonic time from which this node may no longer write the partitions that it owns.
     #[doc(hidden)]
     pub fn write_lease_expires_at(&self) -> Duration {

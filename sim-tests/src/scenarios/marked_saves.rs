@@ -6,7 +6,7 @@ use crate::internal::plan::{Fault, NetworkPartitionMode, Plan, SimulationDetailL
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "redis-marked-saves",
-    description: "Nodes pause and crash while clients mark the attempts of their saves. No attempt may undo a later save.",
+    description: "Nodes pause and crash while clients retry their saves, with and without marks. No attempt may undo a later save.",
     plan_source: PlanSource::Generated(build_plan),
 };
 
@@ -18,7 +18,7 @@ const CATCH_UP_DELAY_MS: u64 = 100;
 fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.use_one_large_and_one_small_region(NODE_COUNT, u32::from(NODE_COUNT));
-    builder.cluster_shape_mut().redis_web_users_per_region = 6;
+    builder.cluster_shape_mut().redis_web_users_per_region = 10;
     builder.add_background_workload();
     for number in 0..FAULT_COUNT {
         let start_ms = 3_000 + number * TIME_BETWEEN_FAULT_STARTS_MS;

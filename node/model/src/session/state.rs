@@ -189,6 +189,7 @@ impl Session {
             }
             (SessionState::Revoked(_), SessionState::Live(_)) => {}
         }
+        self.drop_repeated_logins();
     }
 
     /// A state is complete only for its own owner. If a user's write overtakes that user's login, the record is

@@ -229,10 +229,7 @@ fn check_preconditions(
     body: &LiveSessionBody,
     expected: &[AttributePrecondition],
 ) -> Result<(), SessionCommandError> {
-    let is_met = |expectation: &AttributePrecondition| {
-        body.attributes.get(&expectation.name).and_then(Register::value) == expectation.value.as_ref()
-    };
-    match expected.iter().position(|expectation| !is_met(expectation)) {
+    match expected.iter().position(|condition| !condition.is_met_by(body)) {
         Some(index) => Err(SessionCommandError::NotAsExpected { index }),
         None => Ok(()),
     }

@@ -14,15 +14,14 @@ use crate::core::CoreInput;
 use crate::in_sync::Input;
 
 impl ReplicationContext {
-    /// Lets the engine recognize the deletes that an evicted node could not replicate in time. A finalized cluster
-    /// stages its deletes, so it has none.
+    /// Lets the engine recognize the writes that an evicted node could not replicate in time.
     pub(crate) async fn report_serving_majority(self: Arc<Self>, engine: Arc<Engine>) {
         let mut statuses = self.in_sync_status_sender.subscribe();
         statuses.mark_changed();
         while statuses.changed().await.is_ok() {
             let status = statuses.borrow_and_update().clone();
-            let is_needed = status.state() == InSyncState::Member && !engine.is_upgrade_finalized();
-            let to_replica = |id: u32| id.try_into().ok().map(ReplicaId).filter(|_| is_needed);
+            let is_member = status.state() == InSyncState::Member;
+            let to_replica = |id: u32| id.try_into().ok().map(ReplicaId).filter(|_| is_member);
             let members = status.member_replica_ids.iter().copied().filter_map(to_replica);
             let evicted = status.excluded.iter().filter_map(|node| to_replica(node.replica_id));
             let minority_may_serve = self.state.lock().core.in_sync().is_minority_allowed();

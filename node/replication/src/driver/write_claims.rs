@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, FuturesUnordered, Stream, StreamExt};
 use sojourn_model::session::ReplicaId;
+use sojourn_proto::cluster::v1::InSyncState;
 use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::write_claim_service_client::WriteClaimServiceClient;
 use sojourn_proto::replication::v1::write_claim_service_server::{
@@ -94,6 +95,19 @@ impl Replication {
         let mut request = pin!(context.write_claim_streams.send_request(context, peer, claim, 2 * timeout));
         let response = tokio::time::timeout(timeout, &mut request).await;
         response.inspect_err(|_| self.mark_suspected_down(peer)).ok()?.ok()
+    }
+
+    /// Unstable. Returns whether this node serves in an in-sync set that lacks `peer`, whose leases have expired. An
+    /// isolated node evicts its neighbors too, but then does not serve.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn serves_without(&self, peer: ReplicaId) -> bool {
+        let is_evicted = {
+            let status = self.context.in_sync_status_sender.borrow();
+            matches!(status.state(), InSyncState::Member | InSyncState::ServingAsMinority)
+                && !status.member_replica_ids.contains(&peer.0.into())
+        };
+        is_evicted && !self.context.state.lock().core.in_sync().has_outstanding_lease()
     }
 
     /// Reports the outcome of a claim to `peer`, without waiting. The notice is lost if the peer is unreachable.

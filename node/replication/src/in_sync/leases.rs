@@ -218,7 +218,7 @@ impl InSyncMachine {
     }
 
     /// Returns whether a node outside the set may still be serving under a lease from this node.
-    pub(super) fn has_outstanding_lease(&self) -> bool {
+    pub(crate) fn has_outstanding_lease(&self) -> bool {
         self.now < self.removed_lease_expires_at
             || self
                 .neighbors

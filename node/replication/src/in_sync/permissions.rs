@@ -55,6 +55,13 @@ impl FailoverStatus {
             Some(true)
         }
     }
+
+    /// Unstable. Returns the monotonic time until which `current` rules out a failover since this status.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn no_failover_until(self, current: Self) -> Duration {
+        if current.reported_count == self.reported_count { current.none_before } else { Duration::ZERO }
+    }
 }
 
 impl InSyncMachine {

@@ -31,6 +31,19 @@ pub enum SessionOperation {
     GetRevocationReceipt(RevocationReceiptQuery),
 }
 
+impl SessionOperation {
+    /// Returns the idempotency key of an operation that must take effect only once in a region. Any other operation can be
+    /// repeated at another node.
+    pub(crate) fn key_for_retry_detection(&self) -> Option<&[u8]> {
+        let key = match self {
+            Self::Update(update) => &update.options.idempotency_key,
+            Self::Rotate(rotate) => &rotate.options.idempotency_key,
+            _ => return None,
+        };
+        (!key.is_empty()).then_some(key)
+    }
+}
+
 /// The result of a [`SessionOperation`]. `R` is the type into which the caller encodes the session that a
 /// read returns.
 pub enum OperationOutcome<R = ReadResult> {

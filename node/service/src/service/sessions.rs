@@ -65,10 +65,15 @@ impl SessionRequestService {
             return Err(AttemptError::MustWait(RequestWaitReason::NeedsAsyncHandling));
         }
         let context = RequestContext { namespace, target_session, operation };
-        let outcome = match self
-            .coordinator
-            .attempt_request(context, |record, token| encode_read(record, token, &target_session.key))
-        {
+        let attempt = || {
+            self.coordinator
+                .attempt_request(context, |record, token| encode_read(record, token, &target_session.key))
+        };
+        let attempted = match &local_claim {
+            Some(claim) => claim.run(attempt),
+            None => attempt(),
+        };
+        let outcome = match attempted {
             Ok(outcome) => Ok(outcome),
             Err(AttemptError::Failed(failure)) => Err(failure),
             // A retry could overtake the request while it waits.
@@ -226,14 +231,12 @@ impl SessionRequestService {
     }
 
     pub(super) fn is_retry_of_applied_write(&self, namespace: &str, request: &SessionRequest) -> bool {
-        let key = match &request.operation {
-            Ok(SessionOperation::Update(update)) => &update.options.idempotency_key,
-            Ok(SessionOperation::Rotate(rotate)) => &rotate.options.idempotency_key,
-            // Any other operation can be repeated at another node, whatever its outcome was here.
-            _ => return false,
+        let Some(key) = request.operation.as_ref().ok().and_then(SessionOperation::key_for_retry_detection)
+        else {
+            return false;
         };
         let target = self.locate_session(namespace, &request.session_id);
-        !key.is_empty() && target.is_ok_and(|target| self.coordinator.has_applied_write(target, key))
+        target.is_ok_and(|target| self.coordinator.has_applied_write(target, key))
     }
 }
 

@@ -13,13 +13,18 @@ const NODE_NAMES: [&str; 5] = ["eu-1", "eu-2", "eu-3", "eu-4", "eu-5"];
 pub(crate) struct TestRegion {
     pub(crate) processes: Vec<ChildGuard>,
     pub(crate) nodes: Vec<TestNode>,
-    cluster: TestCluster,
+    pub(crate) cluster: TestCluster,
 }
 
 impl TestRegion {
     /// Starts one node for each of `extra_configs`, and waits until the layout is stable.
     pub(crate) async fn start(extra_configs: &[&str]) -> Self {
         let cluster = TestCluster::new(&NODE_NAMES.map(|name| ("eu", name))[..extra_configs.len()]);
+        Self::start_in(cluster, extra_configs).await
+    }
+
+    /// Like [`Self::start`], for configurations that need the nodes' addresses.
+    pub(crate) async fn start_in(cluster: TestCluster, extra_configs: &[&str]) -> Self {
         let mut region = Self { processes: Vec::new(), nodes: Vec::new(), cluster };
         for (index, extra_config) in extra_configs.iter().enumerate() {
             let config = region.cluster.config_text(index, extra_config);

@@ -1,9 +1,10 @@
-//! Saves a rising number as the Node.js package would, and checks that no late attempt lowers it.
+//! Saves a rising number as the packages would, and checks that no late attempt lowers it.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use sojourn_node::env::{Rng, SeedableRng, StdRng};
+use sojourn_node::internal::model::attempts::{FIRST_ATTEMPT_PREFIX, RETRY_PREFIX};
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 
@@ -13,6 +14,8 @@ use crate::internal::record::RunEvent;
 
 const NAMESPACE: &str = "saves";
 const ATTRIBUTE: &str = "number";
+/// The others send the same key with each attempt.
+const MARKING_VISITOR_COUNT: u16 = 6;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(200);
 const ATTEMPTS_MAX: usize = 30;
 const PAGE_INTERVAL: Duration = Duration::from_millis(60);
@@ -26,6 +29,7 @@ struct Visitor {
     context: ClientContext,
     nodes: Vec<SingleNodeClient>,
     rng: StdRng,
+    marks_attempts: bool,
     session_id: String,
     token: Bytes,
     /// The save after which the visitor pauses.
@@ -39,8 +43,15 @@ pub(super) async fn run_visitor(context: ClientContext, number: u16) -> Option<(
     let local = members.iter().filter(|node| node.region_index == context.region_index);
     let nodes: Vec<_> = local.map(|node| SingleNodeClient::new(&host, node).ok()).collect::<Option<_>>()?;
     let rng = StdRng::seed_from_u64(context.plan.seed ^ u64::from(number) << 8);
-    let mut visitor =
-        Visitor { context, nodes, rng, session_id: String::new(), token: Bytes::new(), pause_after: None };
+    let mut visitor = Visitor {
+        context,
+        nodes,
+        rng,
+        marks_attempts: number < MARKING_VISITOR_COUNT,
+        session_id: String::new(),
+        token: Bytes::new(),
+        pause_after: None,
+    };
     while visitor.nodes.len() > 1 && visitor.is_running() {
         visitor.use_new_session().await;
         tokio::time::sleep(PAGE_INTERVAL).await;
@@ -84,7 +95,11 @@ impl Visitor {
     async fn save(&mut self, number: u64) -> Option<usize> {
         let key: u128 = self.rng.random();
         for attempt in 0..ATTEMPTS_MAX {
-            let mark = if attempt == 0 { "first" } else { "retry" };
+            let mark = match (self.marks_attempts, attempt) {
+                (false, _) => &[][..],
+                (true, 0) => FIRST_ATTEMPT_PREFIX,
+                (true, _) => RETRY_PREFIX,
+            };
             let value = pb::Value { kind: Some(pb::value::Kind::Text(number.to_string())) };
             let request = pb::UpdateRequest {
                 namespace: NAMESPACE.to_owned(),
@@ -94,7 +109,7 @@ impl Visitor {
                     ..Default::default()
                 }),
                 options: Some(pb::WriteOptions {
-                    idempotency_key: format!("sojourn-{mark}:{key}").into(),
+                    idempotency_key: [mark, key.to_string().as_bytes()].concat().into(),
                     causal_token: self.token.clone(),
                     ..Default::default()
                 }),

@@ -1,4 +1,4 @@
-//! Tests the rotations that follow a double-clicked login, whose two IDs are both valid.
+//! Tests what follows a login that two replicas have applied, after a double click or a retry.
 
 use crate::command::{Changes, Command, Create, RotateSessionId, Update};
 use crate::session::{AuthState, Session, SessionIdSecretHash, SessionIdStatus, SessionLimits, Stamp};
@@ -37,17 +37,53 @@ fn merged(mut state: Session, other: &Session) -> Session {
     state
 }
 
-#[test]
-fn rotation_without_grace_ends_the_routine_successors_of_its_own_id_only() {
+fn anonymous_session() -> Session {
     let create = Create {
         namespace: "shop".into(),
         idle_timeout_ms: 60_000,
         absolute_timeout_ms: 60_000,
         changes: Changes::default(),
     };
-    let created = run(None, 0, 0, &Command::Create(create));
-    let login = AuthState { principal: "ada".into(), level: 1, ..AuthState::default() };
-    let login = Changes { set_auth: Some(login), ..Changes::default() };
+    run(None, 0, 0, &Command::Create(create))
+}
+
+fn log_in(principal: &str, level: u32) -> Changes {
+    let login = AuthState { principal: principal.into(), level, ..AuthState::default() };
+    Changes { set_auth: Some(login), ..Changes::default() }
+}
+
+#[test]
+fn late_copy_of_a_login_changes_nothing_but_another_request_conflicts() {
+    let created = anonymous_session();
+    let rotation = |to, changes| {
+        let update = Update { changes, ..Update::default() };
+        Command::Rotate(RotateSessionId { secret: secret(to), grace_ms: 0, update })
+    };
+    let update = |changes| Command::Update(Update { changes, ..Update::default() });
+    let first_copy = run(Some(&created), 1, 0, &rotation(1, log_in("ada", 2)));
+    let other_click = run(Some(&created), 1, 0, &rotation(9, log_in("ada", 2)));
+    let retry = run(Some(&created), 2, 0, &rotation(1, log_in("ada", 2)));
+    for changes in [log_in("ada", 3), log_in("ada", 1), log_in("bob", 2), log_in("", 0)] {
+        for command in [rotation(2, changes.clone()), update(changes)] {
+            let later = run(Some(&retry), 3, 1, &command);
+            for copies in
+                [[&first_copy, &retry, &later], [&later, &retry, &first_copy], [&first_copy, &later, &retry]]
+            {
+                assert_eq!(copies.into_iter().fold(created.clone(), merged), later);
+            }
+            assert!(merged(later, &other_click).has_login_conflict());
+        }
+    }
+    // A login through `Update` names the current ID too, but has not issued it.
+    let updates =
+        [(3, 3), (4, 4)].map(|(number, level)| run(Some(&retry), number, 1, &update(log_in("ada", level))));
+    assert!(merged(updates[0].clone(), &updates[1]).has_login_conflict());
+}
+
+#[test]
+fn rotation_without_grace_ends_the_routine_successors_of_its_own_id_only() {
+    let created = anonymous_session();
+    let login = log_in("ada", 1);
     let clicks = [1, 2].map(|id| rotate(&created, 0, id, 0, login.clone()));
     for (replaced, rotated, last) in [(1, 1, 4), (2, 2, 4), (2, 2, 6), (1, 1, 6), (1, 2, 4), (2, 1, 6)] {
         // This replica has not received the other click.

@@ -39,6 +39,7 @@ impl SessionRequestService {
                 "this replica is catching up, or the request was forwarded using a different layout version";
             return Err(Failure::new(Reason::NoReplica, message));
         }
+        self.prepare_to_forward_pinned_write(route, operation)?;
         let send_to = |replica| {
             let mut request =
                 route.id_options.add_to(encode::encode_request(route.namespace, route.session_id, operation));
@@ -62,9 +63,13 @@ impl SessionRequestService {
         replicas.sort_by_cached_key(|replica| {
             self.replication.is_suspected_down(*replica) || is_evicted(&in_sync.borrow(), *replica)
         });
-        let mut replicas = VecDeque::from(replicas);
+        let (mut replicas, mut fallbacks): (VecDeque<_>, VecDeque<_>) =
+            replicas.into_iter().partition(|replica| self.is_first_choice(*replica, operation));
         let mut in_flight = FuturesUnordered::new();
         loop {
+            if replicas.is_empty() {
+                replicas = std::mem::take(&mut fallbacks);
+            }
             let next = match is_idempotent(operation) {
                 true => replicas.pop_front(),
                 false => self.pop_responsive_replica(&mut replicas).await,
@@ -83,6 +88,10 @@ impl SessionRequestService {
                     continue;
                 }
             };
+            // This replica may have applied an earlier attempt, which no other region could recognize.
+            if outcome.is_err() && !self.replication.serves_without(replica) {
+                fallbacks.clear();
+            }
             match outcome {
                 // The replica has a different layout or is not ready. It has changed nothing, so trying the
                 // next one is safe.
@@ -112,6 +121,17 @@ impl SessionRequestService {
         let no_replica = || Failure::new(Reason::NoReplica, "no replica of the session is reachable");
         let failure = rejection.unwrap_or_else(no_replica);
         Err(if may_have_applied { failure.with_metadata("applied", "unknown") } else { failure })
+    }
+
+    /// Returns `false` for a replica that gets a request only after all others have refused it or were evicted. Retries are
+    /// detected within a region, and this node may suspect its neighbors only because it was paused or isolated itself.
+    fn is_first_choice(&self, replica: ReplicaId, operation: &SessionOperation) -> bool {
+        if operation.key_for_retry_detection().is_none() || sojourn_model::injected_bug!(RetryLeavesRegion) {
+            return true;
+        }
+        let router = &self.coordinator.router;
+        router.membership().nodes.get(&replica).is_some_and(|node| node.region == *router.local_region())
+            && !self.replication.serves_without(replica)
     }
 
     /// Completes when the region evicts a replica. One that is evicted already was chosen as the last resort.

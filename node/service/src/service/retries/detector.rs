@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -10,9 +11,11 @@ use futures::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
 use sojourn_base::env::Rng;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_model::session::{Dot, Key, Origin, Partition};
+use sojourn_model::session::{Dot, Key, Origin, Partition, ReplicaId};
 use sojourn_proto::replication::v1 as pb;
 use sojourn_replication::Replication;
+use sojourn_replication::core::FailoverStatus;
+use sojourn_storage::engine::Engine;
 
 use super::keyed_write::KeyedWrite;
 use super::table::{AppliedWrite, ClaimTable};
@@ -26,8 +29,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(4);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 /// How long an attempt waits for the last messages of a failed node, or for that node to respond again.
 const IN_DOUBT_WAIT_MAX: Duration = Duration::from_millis(500);
-/// Reports that took longer than this are requested once more. This node may have been paused for so long that
-/// its peers have continued without it.
+/// Older reports count only while leases prove that the region has not evicted this node, and let a retry proceed.
 const REPORT_AGE_MAX: Duration = Duration::from_millis(250);
 
 /// Detects retries of writes that other replicas in the region have received.
@@ -49,6 +51,8 @@ pub(super) struct Claim<'a> {
     detector: &'a RetryDetector,
     write: &'a KeyedWrite,
     is_granted: bool,
+    asked_at: Duration,
+    failover_when_asked: FailoverStatus,
 }
 
 impl RetryDetector {
@@ -94,8 +98,7 @@ impl RetryDetector {
                 || deadline.remaining_wait_time(&*env.clock).is_zero()
                 || !readiness.is_ready()
             {
-                let message = "another attempt with this idempotency key may have applied the write";
-                return Err(Failure::new(Reason::TimedOut, message));
+                return Err(unknown_outcome());
             }
         };
         if !router.serves_partition(write.partition) {
@@ -117,12 +120,12 @@ impl RetryDetector {
                 return Err(Verdict::Contended);
             }
         }
-        let mut claim = Claim { detector: self, write, is_granted: false };
-        let started_at = self.now();
-        let mut verdict = claim.ask_replicas().await;
-        if verdict == Verdict::Granted && self.now() > started_at + REPORT_AGE_MAX {
-            verdict = claim.ask_replicas().await;
-        }
+        let (asked_at, failover_when_asked) = Default::default();
+        let mut claim = Claim { detector: self, write, is_granted: false, asked_at, failover_when_asked };
+        let verdict = match claim.ask_replicas().await {
+            Verdict::Granted if self.now() >= claim.expires_at() => Verdict::Contended,
+            verdict => verdict,
+        };
         claim.is_granted = verdict == Verdict::Granted;
         if claim.is_granted { Ok(claim) } else { Err(verdict) }
     }
@@ -162,6 +165,10 @@ impl RetryDetector {
         self.tables_by_partition[usize::from(partition.0)].lock()
     }
 
+    fn failover_status(&self, now: Duration) -> FailoverStatus {
+        self.replication.partition_owners_and_leases(now).failover_status()
+    }
+
     pub(super) fn now(&self) -> Duration {
         self.coordinator.env.clock.monotonic()
     }
@@ -178,12 +185,32 @@ impl Claim<'_> {
         let Self { detector, write, .. } = self;
         let flush = self.encode(ClaimAction::Flush);
         let mut claim = Some(self);
-        let response = poll_fn(|cx| {
-            let response = request.poll_unpin(cx);
-            claim.take_if(|claim| response.is_ready() || claim.applied_write().is_some());
-            response
-        })
-        .await?;
+        let clock = &*detector.coordinator.env.clock;
+        let response = loop {
+            // The request may wait before its commit, for example for the writes of its causal token.
+            let run_while_claimed = poll_fn(|cx| {
+                let aging = claim.as_ref().filter(|_| !sojourn_model::injected_bug!(ClaimNeverAges));
+                let expires_at = aging.map_or(Duration::MAX, Claim::expires_at);
+                if detector.now() >= expires_at {
+                    return Poll::Ready(None);
+                }
+                let response = Engine::run_under_claim(expires_at, || request.poll_unpin(cx));
+                claim.take_if(|claim| response.is_ready() || claim.applied_write().is_some());
+                response.map(Some)
+            });
+            if let Some(response) = run_while_claimed.await {
+                break response?;
+            }
+            let is_renewed = match &mut claim {
+                Some(claim) if !deadline.remaining_wait_time(clock).is_zero() => {
+                    claim.ask_replicas().await == Verdict::Granted
+                }
+                _ => false,
+            };
+            if !is_renewed {
+                return Err(unknown_outcome());
+            }
+        };
         // If the response overtook the notices, a crash could leave an acknowledged write in doubt. One peer
         // suffices, because a retry asks them all.
         let flush_to_one_peer = async {
@@ -193,14 +220,21 @@ impl Claim<'_> {
                 }
             }
         };
-        let wait = deadline.remaining_wait_time(&*detector.coordinator.env.clock);
+        let wait = deadline.remaining_wait_time(clock);
         // The write has succeeded even if this times out.
         let _ = tokio::time::timeout(wait, flush_to_one_peer).await;
         Ok(response)
     }
 
-    async fn ask_replicas(&self) -> Verdict {
+    fn expires_at(&self) -> Duration {
+        let failover = self.detector.failover_status(self.detector.now());
+        self.failover_when_asked.no_failover_until(failover).max(self.asked_at + REPORT_AGE_MAX)
+    }
+
+    async fn ask_replicas(&mut self) -> Verdict {
         let Self { detector, write, .. } = *self;
+        self.asked_at = detector.now();
+        self.failover_when_asked = detector.failover_status(self.asked_at);
         let engine = &detector.coordinator.engine;
         let origin = engine.origin();
         let earliest_seq = engine.gap_free_version_vector(write.partition).0.get(&origin) + 1;
@@ -210,8 +244,15 @@ impl Claim<'_> {
         let responses = join_all(requests).await;
         let mut reports: Vec<Report> = responses.iter().flatten().filter_map(wire::decode_report).collect();
         reports.push(detector.report(write.partition, write.request_hash, origin));
+        // This node may be the one that is isolated, while the silent ones have applied a retry and later writes.
+        let is_accounted_for = |peer: &ReplicaId| {
+            reports.iter().any(|report| report.reporter.replica == *peer)
+                || detector.replication.serves_without(*peer)
+                || sojourn_model::injected_bug!(ClaimSkipsSilentMembers) && write.marked_overwrite.is_none()
+        };
         match decide(origin, &reports, write.repeatability) {
-            Verdict::Granted => detector.rule_out_other_attempts(write, &reports).await,
+            Verdict::Granted if !write.peers.iter().all(is_accounted_for) => Verdict::Contended,
+            Verdict::Granted => detector.rule_out_first_attempt(write).await,
             verdict => verdict,
         }
     }
@@ -243,4 +284,8 @@ impl Drop for Claim<'_> {
         }
         table.remove_own_claim(write.request_hash);
     }
+}
+
+pub(super) fn unknown_outcome() -> Failure {
+    Failure::new(Reason::TimedOut, "another attempt with this idempotency key may have applied the write")
 }

@@ -1,24 +1,26 @@
 //! Lets the first attempt of an overwrite skip its claim, and makes its retries do without one.
 //!
 //! The first attempt needs a lease, and attributes that nobody has written since the client's read. A node that has
-//! missed a retry therefore either has no lease, or has caught up and sees the retry's write. An attempt that claims waits
-//! until each replica has responded or was evicted, because its own node may be the one that is isolated.
+//! missed a retry therefore either has no lease, or has caught up and sees the retry's write.
 //!
 //! If no replica reports the first attempt to a retry, the record decides, because the node that applied it
 //! may have restarted or handed over the partition.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use sojourn_model::command::{AttributePrecondition, Update};
+use sojourn_model::command::Update;
 use sojourn_model::internal::attempts::{
     AttributesSinceRead, FIRST_ATTEMPT_PREFIX, RETRY_PREFIX, compare_attributes,
 };
-use sojourn_model::session::{Dot, Origin, Register, ReplicaId, Session, SessionIdSecretHash, VersionVector};
+use sojourn_model::session::{Dot, Origin, Session, SessionIdSecretHash, VersionVector};
 use sojourn_replication::Consistency;
+use sojourn_storage::engine::Engine;
 
 use super::RetryDetector;
 use super::keyed_write::KeyedWrite;
 use super::table::AppliedWrite;
-use super::verdict::{Report, Verdict};
+use super::verdict::Verdict;
 use crate::coordinator::{CausalToken, RequestedSession, UpdateSessionRequest};
 
 /// An update of attributes whose idempotency key distinguishes the first attempt from retries.
@@ -33,6 +35,7 @@ pub(super) struct MarkedOverwrite {
 pub(in crate::service) struct LocalClaim<'a> {
     detector: &'a RetryDetector,
     write: &'a KeyedWrite,
+    expires_at: Duration,
 }
 
 impl MarkedOverwrite {
@@ -56,11 +59,7 @@ impl MarkedOverwrite {
     }
 
     fn are_conditions_met(&self, session: &Session) -> bool {
-        let is_met = |condition: &AttributePrecondition| {
-            let stored = session.body().and_then(|body| body.attributes.get(&condition.name));
-            stored.and_then(Register::value) == condition.value.as_ref()
-        };
-        self.update.expected.iter().all(is_met)
+        self.update.expected.iter().all(|it| session.body().is_some_and(|body| it.is_met_by(body)))
     }
 }
 
@@ -77,32 +76,27 @@ impl RetryDetector {
         if !engine.is_upgrade_finalized() {
             return None;
         }
-        if !self.replication.partition_owners_and_leases(now).may_read_locally(write.partition, now)
-            && !sojourn_model::injected_bug!(FirstAttemptNeedsNoLease)
-        {
-            return None;
-        }
+        let expires_at = if sojourn_model::injected_bug!(FirstAttemptNeedsNoLease) {
+            Duration::MAX
+        } else {
+            let leases = self.replication.partition_owners_and_leases(now);
+            leases.may_read_locally(write.partition, now).then(|| leases.read_lease_expires_at())?
+        };
         let claim = {
             let mut table = self.table(write.partition);
             let is_new = !table.knows(write.request_hash) && table.try_add_own_claim(write.request_hash);
-            is_new.then(|| LocalClaim { detector: self, write })?
+            is_new.then(|| LocalClaim { detector: self, write, expires_at })?
         };
         let record = engine.try_read_record_from_cache(write.key)??;
         (self.compare(write, overwrite, &record) == AttributesSinceRead::Unchanged).then_some(claim)
     }
 
-    /// Reconsiders a granted claim, if the reports may have missed another attempt of a marked overwrite.
-    pub(super) async fn rule_out_other_attempts(&self, write: &KeyedWrite, reports: &[Report]) -> Verdict {
-        let Some(overwrite) = &write.marked_overwrite else { return Verdict::Granted };
-        let coordinator = &self.coordinator;
-        let is_silent = |peer: &&ReplicaId| reports.iter().all(|report| report.reporter.replica != **peer);
-        if !write.peers.iter().filter(is_silent).all(|peer| self.replication.is_excluded(*peer)) {
-            return Verdict::Contended;
-        }
-        // A retry always takes a claim, so the reports show it.
-        if !overwrite.is_retry {
+    /// Reconsiders the granted claim of a marked retry, whose first attempt may be in no report.
+    pub(super) async fn rule_out_first_attempt(&self, write: &KeyedWrite) -> Verdict {
+        let Some(overwrite) = write.marked_overwrite.as_ref().filter(|it| it.is_retry) else {
             return Verdict::Granted;
-        }
+        };
+        let coordinator = &self.coordinator;
         let shown = SessionIdSecretHash::FOR_UNROTATED_ID;
         let target = RequestedSession { key: write.key, partition: write.partition, shown };
         // Without a quorum, this replica is the only one that serves.
@@ -144,6 +138,13 @@ impl RetryDetector {
             }
             comparison => comparison,
         }
+    }
+}
+
+impl LocalClaim<'_> {
+    /// Runs `attempt`, whose write fails if the lease of this claim has expired by its commit.
+    pub(in crate::service) fn run<T>(&self, attempt: impl FnOnce() -> T) -> T {
+        Engine::run_under_claim(self.expires_at, attempt)
     }
 }
 

@@ -31,18 +31,14 @@ impl RetryDetector {
         source: RequestSource,
     ) -> Option<KeyedWrite> {
         let RequestedSession { key, partition, .. } = target;
-        let idempotency_key = match operation {
-            SessionOperation::Update(update) => &update.options.idempotency_key,
-            SessionOperation::Rotate(rotate) => &rotate.options.idempotency_key,
-            _ => return None,
-        };
+        let idempotency_key = operation.key_for_retry_detection()?;
         let engine = &self.coordinator.engine;
-        if idempotency_key.is_empty() || engine.config().idempotency_items_max == 0 {
+        if engine.config().idempotency_items_max == 0 {
             return None;
         }
         let request_hash = Engine::hash_request(&key, idempotency_key);
         // A client can pin its retries to a node, but not to the replica that the node forwards them to. If
-        // this node forwarded an earlier attempt, for example while catching up, its table has that claim.
+        // this node forwarded an earlier attempt, for example while catching up, its table knows the request.
         let is_pinned = source == RequestSource::Client
             && idempotency_key.starts_with(PINNED_IDEMPOTENCY_KEY_PREFIX)
             && !self.table(partition).knows(request_hash);

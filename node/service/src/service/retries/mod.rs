@@ -23,10 +23,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use sojourn_base::status::Failure;
+use sojourn_proto::session::PINNED_IDEMPOTENCY_KEY_PREFIX;
 use sojourn_replication::WriteClaimHandler;
+use sojourn_storage::engine::Engine;
 
-use self::detector::ClaimOutcome;
 pub(super) use self::detector::RetryDetector;
+use self::detector::{ClaimOutcome, unknown_outcome};
 use self::first_attempt::MarkedOverwrite;
 use super::dispatch::RoutedRequest;
 use super::{SessionRequestService, SessionResponse};
@@ -52,6 +54,28 @@ impl SessionRequestService {
     #[must_use]
     pub fn claimed_write_count(&self) -> u64 {
         self.retry_detector.claimed_write_count.load(Ordering::Relaxed)
+    }
+
+    /// Keeps a write with a pinned key from being applied both here and at another replica. This node may serve the
+    /// partition for only one of two attempts, because it falls behind or catches up, or the partition moves.
+    pub(super) fn prepare_to_forward_pinned_write(
+        &self,
+        route: RoutedRequest<'_>,
+        operation: &SessionOperation,
+    ) -> Result<(), Failure> {
+        let is_pinned = |key: &&[u8]| key.starts_with(PINNED_IDEMPOTENCY_KEY_PREFIX);
+        let Some(idempotency_key) = operation.key_for_retry_detection().filter(is_pinned) else {
+            return Ok(());
+        };
+        let target = self.locate_session(route.namespace, route.session_id)?;
+        // That attempt took no claim, so the new replicas could not recognize this one.
+        if self.coordinator.has_applied_write(target, idempotency_key) {
+            return Err(unknown_outcome());
+        }
+        // The receiver's claim may never reach this node.
+        let request_hash = Engine::hash_request(&target.key, idempotency_key);
+        self.retry_detector.table(target.partition).record_forwarded(request_hash, self.retry_detector.now());
+        Ok(())
     }
 
     /// Runs an operation on this node, but without its changes if another replica has already applied them.

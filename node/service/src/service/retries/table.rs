@@ -20,15 +20,16 @@ struct PeerClaim {
     recorded_at: Duration,
 }
 
-/// Claims and applied requests by request hash, limited by count and by age.
+/// Claims, and applied or forwarded requests, by request hash, limited by count and by age.
 pub(super) struct ClaimTable {
     /// Each of these belongs to a request in flight, so they need no limit and must not expire.
     own_claims: BTreeSet<u128>,
     /// Oldest first. A claim normally lasts one round trip, so there are too few to need an index.
     peer_claims: VecDeque<PeerClaim>,
-    applied: BTreeMap<u128, AppliedWrite>,
-    /// The keys of `applied` and when they were added, oldest first.
-    applied_order: VecDeque<(u128, Duration)>,
+    /// `None` stands for a request that this node has forwarded, without learning of its write.
+    outcomes: BTreeMap<u128, Option<AppliedWrite>>,
+    /// The keys of `outcomes` and when they were added, oldest first.
+    outcome_order: VecDeque<(u128, Duration)>,
     entries_max: usize,
     window: Duration,
 }
@@ -38,21 +39,21 @@ impl ClaimTable {
         Self {
             own_claims: BTreeSet::new(),
             peer_claims: VecDeque::new(),
-            applied: BTreeMap::new(),
-            applied_order: VecDeque::new(),
+            outcomes: BTreeMap::new(),
+            outcome_order: VecDeque::new(),
             entries_max,
             window,
         }
     }
 
     pub(super) fn knows(&self, request_hash: u128) -> bool {
-        self.applied.contains_key(&request_hash)
+        self.outcomes.contains_key(&request_hash)
             || self.has_own_claim(request_hash)
             || self.peer_claims(request_hash).next().is_some()
     }
 
     pub(super) fn applied_write(&self, request_hash: u128) -> Option<AppliedWrite> {
-        self.applied.get(&request_hash).copied()
+        self.outcomes.get(&request_hash).copied().flatten()
     }
 
     pub(super) fn has_own_claim(&self, request_hash: u128) -> bool {
@@ -87,8 +88,16 @@ impl ClaimTable {
 
     pub(super) fn record_applied(&mut self, request_hash: u128, write: AppliedWrite, now: Duration) {
         self.peer_claims.retain(|claim| claim.request_hash != request_hash);
-        if self.applied.insert(request_hash, write).is_none() {
-            self.applied_order.push_back((request_hash, now));
+        self.record_outcome(request_hash, Some(write), now);
+    }
+
+    pub(super) fn record_forwarded(&mut self, request_hash: u128, now: Duration) {
+        self.record_outcome(request_hash, self.applied_write(request_hash), now);
+    }
+
+    fn record_outcome(&mut self, request_hash: u128, write: Option<AppliedWrite>, now: Duration) {
+        if self.outcomes.insert(request_hash, write).is_none() {
+            self.outcome_order.push_back((request_hash, now));
         }
         self.trim(now);
     }
@@ -104,11 +113,11 @@ impl ClaimTable {
         {
             self.peer_claims.pop_front();
         }
-        while let Some(&(request_hash, recorded_at)) = self.applied_order.front()
-            && is_excess(self.applied_order.len(), recorded_at)
+        while let Some(&(request_hash, recorded_at)) = self.outcome_order.front()
+            && is_excess(self.outcome_order.len(), recorded_at)
         {
-            self.applied_order.pop_front();
-            self.applied.remove(&request_hash);
+            self.outcome_order.pop_front();
+            self.outcomes.remove(&request_hash);
         }
     }
 }

@@ -40,7 +40,7 @@ pub(super) enum Repeatability {
 pub(super) enum Verdict {
     Granted,
     Applied(AppliedWrite),
-    /// Another attempt is in flight.
+    /// Another attempt is in flight, or a replica that could know of one has not responded.
     Contended,
     /// A node that may have applied the write has restarted or does not respond.
     InDoubt,

@@ -1,5 +1,5 @@
-//! Writes a live Redis key into the generation that has displaced it. The rules are in the model's `carry_over` and
-//! `late_delete`.
+//! Writes again what a merge has displaced: a live Redis key, or the removal of an attribute. The rules are in the model's
+//! `carry_over`, `late_delete` and `late_attempts`.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -107,14 +107,38 @@ impl EngineShared {
             CarryOver::OtherUser => {
                 self.foreign_write_count.fetch_add(1, Ordering::Relaxed);
             }
-            CarryOver::Write(fragment) => {
-                let encoded = fragment.encode();
-                let merged = self.merge_into_encoded_record(Some(after.clone()), *fragment);
-                if let MergeOutcome::Changed(change) = merged.map_err(corrupt_record_error)? {
-                    self.replicate_maintenance_write(partition, key, encoded)?;
-                    self.apply_record_change(partition, key, change);
-                }
-            }
+            CarryOver::Write(fragment) => self.write_correction(partition, key, after, *fragment)?,
+        }
+        Ok(())
+    }
+
+    pub(super) fn repeat_overruled_removals(
+        &self,
+        partition: &mut PartitionState,
+        key: Key,
+        record: &Bytes,
+    ) -> Result<(), EngineError> {
+        if !key.is_session() || self.serving_majority.lock().evicted.is_empty() {
+            return Ok(());
+        }
+        let session = self.decode_stored_session(record)?;
+        let dot = self.next_dot(partition);
+        let removals = session.repeat_overruled_removals(&self.serving_majority.lock(), dot);
+        removals.map_or(Ok(()), |fragment| self.write_correction(partition, key, record, fragment))
+    }
+
+    fn write_correction(
+        &self,
+        partition: &mut PartitionState,
+        key: Key,
+        record: &Bytes,
+        fragment: Session,
+    ) -> Result<(), EngineError> {
+        let encoded = fragment.encode();
+        let merged = self.merge_into_encoded_record(Some(record.clone()), fragment);
+        if let MergeOutcome::Changed(change) = merged.map_err(corrupt_record_error)? {
+            self.replicate_maintenance_write(partition, key, encoded)?;
+            self.apply_record_change(partition, key, change);
         }
         Ok(())
     }
@@ -125,7 +149,10 @@ impl EngineShared {
         before: &Bytes,
         after: &Bytes,
     ) -> Result<CarryOver, EngineError> {
-        if self.serving_majority.lock().evicted.is_empty() {
+        // A finalized cluster stages its deletes, so none is late.
+        if self.is_upgrade_finalized.load(Ordering::Acquire)
+            || self.serving_majority.lock().evicted.is_empty()
+        {
             return Ok(CarryOver::Nothing);
         }
         let copy = self.decode_stored_session(before)?;

@@ -23,6 +23,7 @@ pub(in crate::engine) struct PendingRecordChange {
     /// dropped.
     pub(in crate::engine) ends_session: bool,
     has_login_conflict: bool,
+    has_value_older_than_removal: bool,
     /// Whether the merge changes the generation or adds to an incomplete record, which a carry-over may follow.
     pub(in crate::engine) may_displace: bool,
 }
@@ -132,6 +133,7 @@ impl EngineShared {
             changed_parts,
             ends_session,
             has_login_conflict,
+            has_value_older_than_removal: session.has_value_older_than_removal(),
             may_displace,
         }))
     }
@@ -245,6 +247,7 @@ impl EngineShared {
             changed_parts,
             ends_session,
             has_login_conflict,
+            has_value_older_than_removal,
             may_displace,
         } = change;
         if has_login_conflict {
@@ -262,6 +265,11 @@ impl EngineShared {
             && let Err(error) = self.carry_over_displaced_record(partition, key, old_state, &new_state)
         {
             sojourn_base::warn!(%error, "cannot keep the content of a key that another region has recreated");
+        }
+        if has_value_older_than_removal
+            && let Err(error) = self.repeat_overruled_removals(partition, key, &new_state)
+        {
+            sojourn_base::warn!(%error, "cannot repeat a removal that an evicted node's write has overruled");
         }
         if let Some(old_state) = old_state.filter(|_| ends_session) {
             self.ended_session_cache.insert(key, old_state, None);

@@ -9,6 +9,7 @@ mod deltas;
 mod disk;
 mod expiries;
 mod idle;
+mod late_attempts;
 mod local;
 mod local_records;
 mod log_feed;

@@ -103,7 +103,7 @@ impl EngineShared {
     }
 
     /// The dot is consumed only when the write is logged, so a rejected command leaves no gap in the sequence numbers.
-    pub(super) fn next_dot(&self, partition: &PartitionState) -> Dot {
+    pub(in crate::engine) fn next_dot(&self, partition: &PartitionState) -> Dot {
         let origin = self.local_origin();
         Dot { origin, seq: partition.last_assigned_seq(&origin) + 1 }
     }

@@ -57,6 +57,7 @@ impl EngineShared {
         }
         let outcome = self.prune_and_apply(partition, key, command, now_ms, |partition| {
             let write = self.create_pending_write(self.next_dot(partition), key, options, now_ms);
+            self.check_claim(options)?;
             self.apply_pending_write(partition, &write, command)
         })?;
         if let Some(request_hash) = request_hash {

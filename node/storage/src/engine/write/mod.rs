@@ -3,6 +3,7 @@
 
 mod admission;
 mod apply;
+mod claim_deadline;
 mod commit;
 mod dry_run;
 pub(super) mod pacing;
