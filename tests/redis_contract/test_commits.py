@@ -118,9 +118,9 @@ def test_transaction_may_reuse_the_place_of_a_session_that_it_overwrites(limited
         assert client("MGET", second, third) == [value.encode()] * 2
 
 
-@pytest.mark.parametrize("cluster", ["one_node"], indirect=True)
-def test_script_that_continues_as_a_transaction_is_one_request(cluster):
-    (node,) = cluster.nodes
+def test_script_that_continues_as_a_transaction_is_one_request(binaries, stack, tmp_path):
+    # A shared node would also count the reads with which it checks the expired keys of other tests.
+    (node,) = stack.enter_context(Cluster(binaries, tmp_path, eu=1)).start().nodes
     # Only a transaction can delete, and the node learns that this TTL deletes by running the script.
     script = "return redis.call('PEXPIRE', KEYS[1], ARGV[1])"
     with node.connect() as client:
