@@ -89,7 +89,8 @@ fn find_login_from_elsewhere(
             match read_user_at(paths, content).into_principal() {
                 Some(user) if !user.is_empty() && !is_indexed => return None,
                 _ if previous.principal.is_empty() => return previous.to_moved_attribution(),
-                Some(user) if user.is_empty() => return None,
+                // With a custom index resolver, the content has never named the user.
+                Some(user) if user.is_empty() && !is_indexed => return None,
                 _ => (previous.principal.to_string(), is_indexed),
             }
         }
