@@ -87,7 +87,7 @@ pub(crate) fn restart_process() -> io::Error {
     let mut arguments = std::env::args_os();
     // Keep the process name, because the `sojourn` binary runs as a node only under the name `sojournd`.
     let name = arguments.next().unwrap_or_default();
-    match std::env::current_exe() {
+    match crate::running_binary::running_binary_path() {
         Ok(program) => std::process::Command::new(program).arg0(name).args(arguments).exec(),
         Err(error) => error,
     }

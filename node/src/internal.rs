@@ -11,6 +11,7 @@ pub use sojourn_service::internal::readiness::fault_label;
 use sojourn_storage::store::Store;
 
 use crate::run::{DaemonResources, ProcessContext, RunError, run_with_resources};
+pub use crate::running_binary::running_binary_path;
 pub use crate::upgrade_state::UpgradeState;
 use crate::workers::supervise_workers;
 

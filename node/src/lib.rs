@@ -35,6 +35,7 @@ mod recovery_request;
 mod reload;
 pub mod run;
 mod run_error;
+mod running_binary;
 mod setting_digests;
 mod supervisor;
 mod systemd_unit;

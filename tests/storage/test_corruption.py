@@ -94,7 +94,11 @@ def test_running_node_repairs_its_database_and_says_so(stack, binaries, tmp_path
     cluster, sessions = start_with_sessions(stack, binaries, tmp_path, eu=3)
     node = cluster.nodes[0]
     node.stop()
-    node.restart()
+    shutil.copy(binaries / "sojournd", tmp_path)
+    node.start(tmp_path)
+    node.wait_until_ready()
+    # The repair restarts the process, whose binary a package upgrade may have replaced.
+    (tmp_path / "sojournd").unlink()
     rng = random.Random(1)
     for _ in range(20):
         flip_bit(node.directory / "data/segments/db", rng)

@@ -58,7 +58,7 @@ impl EchoServerProcess {
     pub(crate) async fn start(state: &ClusterState) -> Result<Self, CliError> {
         let first_node_name = state.nodes.first().map(|node| node.name.as_str()).unwrap_or_default();
         let file = |extension: &str| state.ca_file.with_file_name(format!("{first_node_name}.{extension}"));
-        let binary = std::env::current_exe()
+        let binary = sojourn_node::internal::running_binary_path()
             .map_err(|error| CliError::from_io_error("cannot locate the current executable", error))?;
         let mut child = Command::new(binary)
             .arg("bench-echo")

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
+use sojourn_node::internal::running_binary_path;
 use tokio::process::{Child, Command};
 
 use crate::error::CliError;
@@ -51,7 +52,7 @@ impl NodeProcess {
         let stderr_log = log
             .try_clone()
             .map_err(|error| CliError::from_file_error("cannot open the log", &self.log_file, error))?;
-        let binary = std::env::current_exe()
+        let binary = running_binary_path()
             .map_err(|error| CliError::from_io_error("cannot locate the current executable", error))?;
         let child = Command::new(binary)
             .arg0(NODE_PROGRAM_NAME)
