@@ -151,6 +151,35 @@ def test_global_logout_finds_a_session_by_its_index_and_reports_it(cluster):
         assert client("EXISTS", index, *triggers) == 0
 
 
+def as_script(name, key, *arguments):
+    return ["EVAL", f"return redis.call('{name}', KEYS[1], unpack(ARGV))", 1, key, *arguments]
+
+
+def log_in_with_pipeline(client, user, shape):
+    """Returns the key of a session whose user only the index names."""
+    key, new_id = new_key(), new_key()
+    save = ["HMSET", key, "creationTime", 1, "lastAccessedTime", 2, TIMEOUT, 1_800]
+    add = ["SADD", f"spring:session:index:{PRINCIPAL_INDEX}:{user}", key.rpartition(":")[2]]
+    commands = {
+        "commands": [save, add],
+        "scripts": [as_script(*save), as_script(*add)],
+        "renamed": [save, add, ["RENAME", key, new_id]],
+    }
+    assert set(client.pipeline(commands[shape])) == {"OK", 1}
+    return new_id if shape == "renamed" else key
+
+
+@pytest.mark.parametrize("cluster", ["five_nodes"], indirect=True)
+@pytest.mark.parametrize("shape", ["commands", "scripts", "renamed"])
+def test_pipelined_index_write_keeps_its_order_with_its_session(cluster, stack, shape):
+    clients = [stack.enter_context(node.connect()) for node in cluster.nodes]
+    user = f"pipelined-{shape}"
+    keys = [log_in_with_pipeline(client, user, shape) for client in clients * 20]
+    cluster.cli("principal", "logout", user, "--namespace=redis")
+    cluster.settle()
+    assert [key for key in keys if clients[0]("HGET", key, TIMEOUT) == b"1800"] == []
+
+
 def log_in_with_index(client, user):
     """Returns a session whose content names ada, and the reply to adding it to `user`'s index."""
     key = new_key()

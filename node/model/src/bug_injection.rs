@@ -170,6 +170,7 @@ injected_bugs! {
         LastUserIsForgotten "last-user-is-forgotten" "A Redis key that its user has left escapes that user's global logout (G2).",
         LastUserOutlastsLogin "last-user-outlasts-login" "A Redis key stays attributed to its user after another has logged in (G4).",
         IndexNamesNoUser "index-names-no-user" "A Spring session does not get the user of its principal index (G2, G4).",
+        IndexOvertakesSession "index-overtakes-session" "A pipelined write to a principal index runs before its session exists (G2, G4).",
         // Erasure and cluster rules.
         ErasureSparesSessions "erasure-spares-sessions" "An erasure does not log its user out (G2).",
         ClusterGrantsAreIgnored "cluster-grants-are-ignored" "A node applies its grants file although a cluster rule overrides it (I24).",

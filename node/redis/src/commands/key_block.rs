@@ -17,7 +17,7 @@ use super::{
 };
 use crate::client::SharedServerState;
 use crate::error::find_unsupported_error;
-use crate::keyspace::{Transaction, WritePlanner};
+use crate::keyspace::{Transaction, WritePlanner, is_principal_index};
 use crate::protocol::{ProtocolVersion, Reply};
 use crate::script::{self, ScriptDeadline, ScriptInvocation};
 
@@ -57,7 +57,7 @@ fn script_may_write(source: &[u8]) -> Option<bool> {
 
 impl KeyBlock {
     /// Returns `None` if `commands` must run as a transaction. That includes deletes, which must be staged or repeated,
-    /// and blocks that only read, which must not fail with their owner.
+    /// blocks that only read, which must not fail with their owner, and writes to a principal index, which use its sessions too.
     pub(crate) fn new(
         server: &SharedServerState,
         command: Command,
@@ -67,7 +67,8 @@ impl KeyBlock {
             return None;
         }
         let (first, first_parts) = commands.first()?;
-        let key_name = first_parts.get(key_position(*first))?.clone();
+        let key_name =
+            first_parts.get(key_position(*first)).filter(|name| !is_principal_index(name))?.clone();
         let access =
             RedisKeyAccessMode { may_write: false, needs_cross_region_lookup: false, needs_locks: false };
         let mut block = Self {

@@ -18,6 +18,7 @@ use super::request::{OwnedRequest, attempt_on_key};
 use super::waiting_command::WaitingCommand;
 use crate::client::ClientContext;
 use crate::commands::{Access, Args, Command, KeyBlock, KeyCommand, MultiExecState, find_unsupported_option};
+use crate::keyspace::{is_principal_index, listed_session_name};
 use crate::protocol::{CommandReader, ProtocolVersion, RawCommand, Reply};
 
 /// How long a connection starts commands before other connections get their turn. It bounds how long a client
@@ -54,6 +55,27 @@ impl<'a> KeyCommandInvocation<'a> {
         let is_session =
             |name: &[u8]| client.server_state.key_rules.load().prefixes.is_named_like_session(name);
         Self { command, key_command, order: key_command.order_for(command, args, is_session), args }
+    }
+
+    /// Returns whether the command also writes the sessions that its members name, by logging a user in to them.
+    #[inline]
+    fn adds_to_principal_index(self) -> bool {
+        self.command.name == "sadd"
+            && is_principal_index(self.args[1])
+            && !sojourn_model::injected_bug!(IndexOvertakesSession)
+    }
+
+    /// Returns the sorted keys on which the command keeps its order in a pipeline.
+    fn ordered_keys(self, client: &ClientContext) -> SmallVec<[Key; 1]> {
+        let to_key = |name: &[u8]| client.server_state.key_service.record_key(client.namespace(), name);
+        let mut keys: SmallVec<[Key; 1]> = self.key_command.key_names(self.args).map(to_key).collect();
+        // A session that the command did not find would stay without a user, and survive a global logout.
+        if self.adds_to_principal_index() {
+            let names = self.args[2..].iter().filter_map(|member| listed_session_name(self.args[1], member));
+            keys.extend(names.map(|name| to_key(&name)));
+        }
+        keys.sort_unstable();
+        keys
     }
 }
 
@@ -152,7 +174,9 @@ impl Connection {
                 args.clear();
                 raw_command.iter().for_each(|part| args.push(part));
                 let request = KeyCommandInvocation::new(&self.client_context, command, key_command, &args);
-                if self.pipeline.has_conflicting_command(&[storage_key], request.order) {
+                if request.adds_to_principal_index()
+                    || self.pipeline.has_conflicting_command(&[storage_key], request.order)
+                {
                     break 'burst if started == 0 {
                         ActionAfterCommandBatch::DispatchSingleCommand
                     } else {
@@ -188,10 +212,8 @@ impl Connection {
     ) {
         let client = &self.client_context;
         let service = &client.server_state.key_service;
-        let mut keys: SmallVec<[Key; 1]> =
-            key_command.key_names(args).map(|name| service.record_key(client.namespace(), name)).collect();
-        keys.sort_unstable();
         let request = KeyCommandInvocation::new(client, command, key_command, args);
+        let keys = request.ordered_keys(client);
         self.pipeline.wait_for_preceding_writes(service, request.order).await;
         if let [key] = keys[..]
             && !self.pipeline.has_conflicting_command(&keys, request.order)

@@ -43,6 +43,7 @@ pub(super) use key::KeyInTransaction;
 pub(super) use plan::{AFTER_DELETE_RULES_BY_STORED_CODE, CommitEffects, WritePlanner};
 pub(super) use principal::{Encoding, FIBER_USER_PATHS, StoredUser};
 pub use principal_index::is_principal_index;
+pub(super) use principal_index::listed_session_name;
 pub(super) use read_history::RecentlyReadKeys;
 pub(super) use shards::{
     LEVELS_BELOW_ROOT, MemberScope, ScoreRange, ShardId, Shards, VacantChild, is_vacant_shard,

@@ -54,6 +54,15 @@ pub(super) fn session_id_in(member: &[u8]) -> Vec<u8> {
     }
 }
 
+/// Returns the name of the session that `member` stands for, if `index` is a principal index.
+pub(crate) fn listed_session_name(index: &[u8], member: &[u8]) -> Option<Vec<u8>> {
+    split_index_name(index).map(|(namespace, _)| session_name(namespace, member))
+}
+
+fn session_name(namespace: &[u8], member: &[u8]) -> Vec<u8> {
+    [namespace, SESSIONS_INFIX, &session_id_in(member)].concat()
+}
+
 /// Returns whether a write to `key` may need the session that an index lists, or the index of a session's user.
 #[inline]
 pub(super) fn may_need_other_keys(key: &KeyInTransaction<'_>) -> bool {
@@ -83,7 +92,7 @@ fn find_indexed_sessions(index: &KeyInTransaction<'_>) -> Option<Vec<IndexedSess
         .members()
         .filter(|member| changes.is_imported || changes.changed_fields_or_members.contains(*member));
     let to_session = |member: &Bytes| IndexedSession {
-        name: [namespace, SESSIONS_INFIX, &session_id_in(member)].concat(),
+        name: session_name(namespace, member),
         user: user.to_owned(),
         is_imported: changes.is_imported,
     };

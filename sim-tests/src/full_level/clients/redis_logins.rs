@@ -190,7 +190,7 @@ fn express_session(user: &str, login: &str) -> String {
     format!(r#"{{"cookie":{{"originalMaxAge":null}},"user":"{user}","oidc_sid":"{user}-{login}"}}"#)
 }
 
-/// Sends the commands of Spring's reactive indexed repository, and returns the session's key.
+/// Pipelines the commands of Spring's reactive indexed repository, and returns the session's key.
 async fn log_in_to_spring(connection: &mut RedisConnection, user: &str, username: &str) -> Option<String> {
     let hex = format!("{:032x}", xxh3_128(user.as_bytes()));
     let id = [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-");
@@ -198,8 +198,8 @@ async fn log_in_to_spring(connection: &mut RedisConnection, user: &str, username
     let context =
         format!(r#"{{"authentication":{{"principal":{{"@class":"shop.User","username":"{username}"}}}}}}"#);
     let metadata = "creationTime 1 lastAccessedTime 2 maxInactiveInterval 1800";
-    connection.execute(&format!("HMSET {key} {metadata} {SECURITY_CONTEXT} '{context}'")).await?;
-    connection.execute(&format!("EXPIRE {key} 2100")).await?;
-    connection.execute(&format!("SADD {SPRING_INDEX}:{user} {id}")).await?;
+    let save = format!("HMSET {key} {metadata} {SECURITY_CONTEXT} '{context}'");
+    let add_to_index = format!("SADD {SPRING_INDEX}:{user} {id}");
+    connection.execute_pipeline(&[&save, &format!("EXPIRE {key} 2100"), &add_to_index]).await?;
     Some(key)
 }

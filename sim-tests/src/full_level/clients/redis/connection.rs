@@ -50,11 +50,21 @@ impl RedisConnection {
 
     /// Sends one inline command and returns its reply, or `None` after an error reply or an I/O error.
     pub(in crate::full_level::clients) async fn execute(&mut self, line: &str) -> Option<RedisReply> {
-        self.send_lines(&format!("{line}\r\n")).await.ok()?;
-        self.read_reply_with_timeout()
-            .await
-            .ok()
-            .filter(|reply| !matches!(reply, RedisReply::ErrorOrNoReply(_)))
+        self.execute_pipeline(&[line]).await
+    }
+
+    /// Like [`Self::execute`] for several commands, of which all must succeed. Returns the last reply.
+    pub(in crate::full_level::clients) async fn execute_pipeline(
+        &mut self,
+        lines: &[&str],
+    ) -> Option<RedisReply> {
+        self.send_lines(&(lines.join("\r\n") + "\r\n")).await.ok()?;
+        let mut replies = Vec::new();
+        for _ in lines {
+            replies.push(self.read_reply_with_timeout().await.ok()?);
+        }
+        let has_failed = replies.iter().any(|reply| matches!(reply, RedisReply::ErrorOrNoReply(_)));
+        replies.pop().filter(|_| !has_failed)
     }
 
     /// Returns whether the node has closed this idle connection. A node closes its Redis connections when it
