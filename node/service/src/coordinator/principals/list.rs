@@ -91,9 +91,19 @@ impl RequestCoordinator {
         entry: &SessionListEntry,
         wait: Duration,
     ) -> Result<EntryState, Failure> {
-        let Ok(record) = self.fetch_session_state(entry.key, wait).await else {
-            return Ok(EntryState::Unavailable);
-        };
+        match self.fetch_session_state(entry.key, wait).await {
+            Ok(record) => self.check_fetched_entry(principal, entry, record).await,
+            Err(_) => Ok(EntryState::Unavailable),
+        }
+    }
+
+    /// Like [`Self::check_entry`], with the session's record if it has one.
+    pub(super) async fn check_fetched_entry(
+        &self,
+        principal: Option<&str>,
+        entry: &SessionListEntry,
+        record: Option<Bytes>,
+    ) -> Result<EntryState, Failure> {
         let now_ms = self.engine.trusted_wall_ms()?;
         let is_recent = now_ms <= entry.login_ms.saturating_add(LOGIN_IN_FLIGHT_MS);
         let absent = if is_recent { EntryState::InFlight } else { EntryState::Missing };

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sojourn_base::env::Rng;
-use sojourn_base::status::{Failure, REVOKE_REASON_METADATA_KEY};
+use sojourn_base::status::Failure;
 use sojourn_model::directory::period::logout_record_key;
 use sojourn_model::directory::{Principal, SessionListEntry};
 use sojourn_model::session::{Key, SessionIdSecretHash, SessionView};
@@ -15,13 +15,14 @@ use sojourn_replication::{Consistency, LookupMiss, ReplicationStatusByRegion, Un
 use sojourn_storage::engine::CommittedWrite;
 
 use super::list::EntryState;
+use super::logged_out_sessions::WrittenLogout;
 use super::{PrincipalDataToLoad, PrincipalName, SessionListEntryId};
 use crate::coordinator::endings::GLOBAL_LOGOUT_REASON;
 use crate::coordinator::receipt::RegionsToConfirmRevocation;
 use crate::coordinator::validity::ANY_ID;
 use crate::coordinator::{
-    Deadline, DenialReason, LiveSession, RequestCoordinator, RequestedSession, ResolvedWriteOptions,
-    RevocationReceipt, RevocationWaitOptions, TokenSubject, WriteOptions, check_revocation_reason,
+    Deadline, LiveSession, RequestCoordinator, RequestedSession, ResolvedWriteOptions, RevocationReceipt,
+    RevocationWaitOptions, TokenSubject, WriteOptions, check_revocation_reason,
 };
 
 /// How long a global logout waits for a node of its region that does not respond.
@@ -251,8 +252,8 @@ impl RequestCoordinator {
             .sessions_newest_first(started_ms)
             .filter(|it| Some(it.key) != exempt_session && !is_retry)
             .collect();
-        let sessions_ended =
-            self.end_logged_out_sessions(name, &entries, GLOBAL_LOGOUT_REASON, started_ms, deadline).await;
+        let logout = WrittenLogout { name, reason: GLOBAL_LOGOUT_REASON, started_ms, earlier: &earlier };
+        let sessions_ended = self.end_logged_out_sessions(logout, &entries, deadline).await;
         self.wait_for_local_region(&committed, deadline).await;
         Ok(GlobalLogoutOutcome {
             receipt: self.confirm_logout(name, &committed, &options, deadline).await?,
@@ -271,56 +272,6 @@ impl RequestCoordinator {
         self.replica_client
             .wait_coverage(self.policy_and_principal_partition(), &vector, &has_arrived, wait)
             .await;
-    }
-
-    /// Writes the tombstones for a global logout, and returns how many sessions it has ended. The logout is already
-    /// in effect, so whatever fails or does not fit before the deadline is left to the background task.
-    pub(super) async fn end_logged_out_sessions(
-        &self,
-        name: PrincipalName<'_>,
-        entries: &[&SessionListEntry],
-        reason: &str,
-        started_ms: u64,
-        deadline: Deadline,
-    ) -> usize {
-        let clock = &*self.env.clock;
-        let fetch_deadline = deadline.fraction(4, clock);
-        let write_deadline = deadline.fraction(2, clock);
-        let mut finalized = Vec::new();
-        let mut unaffected_count = 0;
-        for entry in entries {
-            if write_deadline.remaining(clock).is_zero() {
-                break;
-            }
-            let Ok(state) =
-                self.check_entry(Some(name.principal), entry, fetch_deadline.remaining(clock)).await
-            else {
-                continue;
-            };
-            let was_live = match &state {
-                // A concurrent read may have written the tombstone first.
-                EntryState::Ended(DenialReason::Revoked(Some(it))) if it.stamp.wall_ms() < started_ms => {
-                    false
-                }
-                EntryState::Ended(denial) => {
-                    denial.to_failure(0).metadata_value(REVOKE_REASON_METADATA_KEY) == Some(reason)
-                }
-                // Another node may have already replaced the tombstone, for Spring's event listeners.
-                EntryState::LoggedOutAt(at_ms) => *at_ms >= started_ms,
-                state => matches!(state, EntryState::InFlight | EntryState::Unavailable),
-            };
-            unaffected_count += usize::from(!was_live);
-            // The login precedes the logout, so the session has ended even if its record cannot show that.
-            let needs_marker = !state.is_gone() && state.record().is_none();
-            if state.is_gone()
-                || needs_marker
-                    && self.end_session_by_key(name, entry.key, None, reason, deadline).await.is_ok()
-            {
-                finalized.push(*entry);
-            }
-        }
-        self.remove_entries(self.list_of(name), finalized, deadline).await;
-        entries.len() - unaffected_count
     }
 
     pub(super) async fn resolve_logout_options(

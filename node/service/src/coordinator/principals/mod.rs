@@ -8,6 +8,7 @@ mod late_logins;
 mod list;
 mod list_records;
 mod list_writes;
+mod logged_out_sessions;
 mod login;
 mod login_clock;
 mod logout;

@@ -24,6 +24,7 @@ use sojourn_storage::engine::Durability;
 
 use self::token::ReceiptToken;
 pub(in crate::coordinator) use self::tracker::ErasureTracker;
+use super::logged_out_sessions::WrittenLogout;
 use super::{PrincipalDataToLoad, PrincipalName};
 use crate::coordinator::{
     Deadline, RequestCoordinator, ResolvedWriteOptions, RevocationWaitOptions, WriteOptions,
@@ -95,8 +96,8 @@ impl RequestCoordinator {
         let mut sessions_ended = 0;
         if !is_retry {
             let entries: Vec<_> = listed.sessions_newest_first(started_ms).collect();
-            sessions_ended =
-                self.end_logged_out_sessions(name, &entries, ERASURE_REASON, started_ms, deadline).await;
+            let logout = WrittenLogout { name, reason: ERASURE_REASON, started_ms, earlier: &earlier };
+            sessions_ended = self.end_logged_out_sessions(logout, &entries, deadline).await;
             // The console's history should not have to wait for the sweep, which repeats whatever fails here.
             let shards = self.read_local_shards(ListId::of(list)).await.unwrap_or_default();
             for key in list.record_keys(started_ms).chain(shards.into_iter().map(|(key, _)| key)) {
