@@ -160,21 +160,24 @@ def log_in_with_pipeline(client, user, shape):
     key, new_id = new_key(), new_key()
     save = ["HMSET", key, "creationTime", 1, "lastAccessedTime", 2, TIMEOUT, 1_800]
     add = ["SADD", f"spring:session:index:{PRINCIPAL_INDEX}:{user}", key.rpartition(":")[2]]
+    rename = ["RENAME", key, new_id]
     commands = {
         "commands": [save, add],
         "scripts": [as_script(*save), as_script(*add)],
-        "renamed": [save, add, ["RENAME", key, new_id]],
-    }
-    assert set(client.pipeline(commands[shape])) == {"OK", 1}
-    return new_id if shape == "renamed" else key
+        "renamed": [save, add, rename],
+        "renamed_in_transaction": [["MULTI"], save, add, rename, ["EXEC"]],
+    }[shape]
+    assert client.pipeline(commands)[-1] in (1, "OK", ["OK", 1, "OK"])
+    return new_id if rename in commands else key
 
 
 @pytest.mark.parametrize("cluster", ["five_nodes"], indirect=True)
-@pytest.mark.parametrize("shape", ["commands", "scripts", "renamed"])
+@pytest.mark.parametrize("shape", ["commands", "scripts", "renamed", "renamed_in_transaction"])
 def test_pipelined_index_write_keeps_its_order_with_its_session(cluster, stack, shape):
     clients = [stack.enter_context(node.connect()) for node in cluster.nodes]
     user = f"pipelined-{shape}"
     keys = [log_in_with_pipeline(client, user, shape) for client in clients * 20]
+    assert {clients[0]("HGET", key, TIMEOUT) for key in keys} == {b"1800"}
     cluster.cli("principal", "logout", user, "--namespace=redis")
     cluster.settle()
     assert [key for key in keys if clients[0]("HGET", key, TIMEOUT) == b"1800"] == []
@@ -198,6 +201,18 @@ def test_saving_or_renaming_a_session_keeps_the_user_of_its_index(cluster):
             client.pipeline([["HMSET", key, *LOGIN], ["RENAME", key, new_id], ["HMSET", new_id, *LOGIN]]) == ["OK"] * 3
         )
         assert cluster.cli("principal", "logout", "ida", "--namespace=redis").startswith("1 session ended")
+
+
+@two_regions
+def test_index_write_logs_its_user_in_although_the_index_has_the_session(cluster):
+    with cluster.nodes[0].connect() as client:
+        key, _ = log_in_with_index(client, "olga")
+        # Overlapping requests switch the user twice, and neither knows the other's index.
+        for user, added in [("paul", 1), ("olga", 0)]:
+            assert client("SADD", f"spring:session:index:{PRINCIPAL_INDEX}:{user}", key.rpartition(":")[2]) == added
+        cluster.settle()
+        for user, count in [("paul", "0 sessions"), ("olga", "1 session")]:
+            assert cluster.cli("principal", "logout", user, "--namespace=redis").startswith(f"{count} ended")
 
 
 @pytest.mark.parametrize("policy", [[], ["--refuse"]], ids=["evict", "refuse"])

@@ -7,7 +7,9 @@ use crate::keyspace::{SetMembers, Transaction};
 use crate::protocol::Reply;
 
 pub(super) fn sadd<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    Ok(keys.key_mut(args[1]).add_set_members(&args[2..])?.into())
+    let added = keys.key_mut(args[1]).add_set_members(&args[2..])?;
+    keys.list_sessions(args[1], &args[2..], false);
+    Ok(added.into())
 }
 
 pub(super) fn srem<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {

@@ -15,6 +15,7 @@ use sojourn_service::service::keys::{KeyRequestContext, RedisKeyStatus, RedisKey
 use super::content::{
     HashFields, KeyContent, KeyStorageFlags, ScoredMembers, SetMembers, stored_field_name_len,
 };
+use super::principal_index::IndexListing;
 use super::shards::CollectionKind;
 use super::spring;
 use crate::error::{CommandResult, WRONG_TYPE_ERROR, fail_with_reply};
@@ -77,6 +78,8 @@ pub(super) struct PendingKeyChanges {
     pub(super) is_imported: bool,
     /// Whether `INCR` or `SET NX` has written the key.
     pub(super) is_counter_or_lock: bool,
+    /// The latest addition of this session to a principal index, from which the next two fields follow.
+    pub(super) index_listing: Option<Box<IndexListing>>,
     /// Whether Spring lists this session in a principal index.
     pub(super) is_indexed: bool,
     /// The user of that index, unless a rule says where the user is.

@@ -184,10 +184,12 @@ impl<'r> Transaction<'r> {
     pub(super) fn rename(&mut self, from: &[u8], to: &[u8]) {
         let source = self.key_mut(from);
         let login = source.stored_login().map(Box::new);
+        let index_listing = source.pending_changes.index_listing.take();
         if let Some((content, expires_at_ms)) = source.delete_and_take_content() {
             let target = self.key_mut(to);
             target.replace_content_and_expiry(content, expires_at_ms);
             target.pending_changes.login_before_rename = login;
+            target.pending_changes.index_listing = index_listing;
         }
     }
 
@@ -293,11 +295,9 @@ impl<'r> Transaction<'r> {
     /// Returns the write to commit for a single-key transaction, if there is one.
     #[inline]
     pub(super) fn plan_single_key_write(&mut self, planner: &mut WritePlanner<'_>) -> Option<RedisKeyWrite> {
+        let is_loaded = self.accessed_only_loaded_keys();
         let key = self.keys.first_mut()?;
-        if self.extras.as_ref().is_none_or(|it| it.shards.is_complete())
-            && !needs_placement(key)
-            && !principal_index::may_need_other_keys(key)
-        {
+        if is_loaded && !needs_placement(key) && !principal_index::may_need_other_keys(key) {
             return planner.plan_key_write(key);
         }
         // A new branch needs more keys, so the nonce is never stored. The transaction reports any error.

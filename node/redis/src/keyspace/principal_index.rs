@@ -22,9 +22,8 @@ const INDEX_INFIXES: [&[u8]; 2] = [
 ];
 pub(super) const SESSIONS_INFIX: &[u8] = b":sessions:";
 
-/// A session that a transaction adds to its user's index.
-struct IndexedSession {
-    name: Vec<u8>,
+/// Records that a transaction has added a session to a user's index.
+pub(super) struct IndexListing {
     user: String,
     is_imported: bool,
 }
@@ -82,23 +81,6 @@ fn writes_index(key: &KeyInTransaction<'_>) -> bool {
         && is_principal_index(key.name)
 }
 
-fn find_indexed_sessions(index: &KeyInTransaction<'_>) -> Option<Vec<IndexedSession>> {
-    let (namespace, user) = split_index_name(index.name)?;
-    let user = str::from_utf8(user).ok()?;
-    let changes = &index.pending_changes;
-    // An import may bring a session later than its member.
-    let added = index
-        .content()?
-        .members()
-        .filter(|member| changes.is_imported || changes.changed_fields_or_members.contains(*member));
-    let to_session = |member: &Bytes| IndexedSession {
-        name: session_name(namespace, member),
-        user: user.to_owned(),
-        is_imported: changes.is_imported,
-    };
-    Some(added.map(to_session).collect())
-}
-
 /// If the transaction logs an inferred user in to `session`, returns the names that this user's index can have.
 fn find_indexes_of_inferred_user(
     rules: &KeyPrefixRules,
@@ -129,18 +111,39 @@ impl Transaction<'_> {
         }
     }
 
-    /// Logs the user of each written index in to the sessions that it gains. They become keys of this transaction.
+    /// If `index` is a principal index, notes that it lists these sessions, which become keys of this transaction. That
+    /// includes members that it already has, because another user may have logged in to them meanwhile.
+    pub(crate) fn list_sessions(&mut self, index: &[u8], members: &[impl AsRef<[u8]>], is_imported: bool) {
+        let Some((namespace, user)) = split_index_name(index) else { return };
+        let Ok(user) = str::from_utf8(user) else { return };
+        for member in members {
+            let session = self.key_mut(&session_name(namespace, member.as_ref()));
+            session.pending_changes.index_listing =
+                Some(Box::new(IndexListing { user: user.to_owned(), is_imported }));
+        }
+    }
+
+    /// Logs the user of each index in to the sessions that this transaction has listed in it.
     pub(super) fn attribute_indexed_sessions(&mut self, rules: &KeyPrefixRules) {
-        let indexes = self.keys.iter().filter(|key| writes_index(key));
-        let sessions: Vec<_> = indexes.filter_map(find_indexed_sessions).flatten().collect();
-        for IndexedSession { name, user, is_imported } in sessions {
-            let key = self.key_mut(&name);
-            let library = key.content().and_then(|content| SessionLibrary::recognize(&name, content));
+        // An import may bring a session later than its member.
+        let imported = self.keys.iter().filter(|key| key.pending_changes.is_imported && writes_index(key));
+        let imported: Vec<(_, Vec<_>)> = imported
+            .map(|index| {
+                (index.name, index.content().into_iter().flat_map(KeyContent::members).cloned().collect())
+            })
+            .collect();
+        for (index, members) in imported {
+            self.list_sessions(index, &members, true);
+        }
+        for key in &mut self.keys {
+            let Some(listing) = key.pending_changes.index_listing.take() else { continue };
+            let IndexListing { user, is_imported } = *listing;
+            let library = key.content().and_then(|content| SessionLibrary::recognize(key.name, content));
             if library != Some(SessionLibrary::Spring) || key.stored_state.is_logged_out_spring_session {
                 continue;
             }
             let is_current = key.stored_state.principal == user && has_indexed_login(key);
-            let user = Some(user).filter(|_| !is_current && !rules.has_configured_user_paths(&name));
+            let user = Some(user).filter(|_| !is_current && !rules.has_configured_user_paths(key.name));
             key.pending_changes.is_indexed =
                 user.is_some() || !key.stored_state.storage_flags.stores_key_name;
             key.pending_changes.is_imported |= is_imported && user.is_some();
