@@ -3,6 +3,7 @@
 import json
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -64,16 +65,20 @@ def test_generated_id_is_not_issued_without_a_second_copy(region: Region, is_swi
 def test_evicted_node_neither_confirms_nor_denies_a_session_that_only_it_has(region: Region, is_switch: bool) -> None:
     evicted = region.target.node
     other = region.others[0].node
+
+    def adopt(session_id: str) -> Any:
+        return call(region, evicted, "Create", adoptedSessionId=session_id, **switch_options(is_switch)).get("reason")
+
     # The node now replicates nothing, but can still forward requests.
     with region.other_regions_down(), inbound_connections_cut(region.target, region.others):
-        # Of five nodes, it stores only some sessions itself.
-        for index in range(64):
-            session_id = f"generated-by-a-framework-{index}"
-            created = call(region, evicted, "Create", adoptedSessionId=session_id, **switch_options(is_switch))
-            if "reason" in created:
-                break
-            assert "session" in call(region, other, "Get", sessionId=session_id)
-        assert created.get("reason") == "TIMED_OUT"
+        # Of five nodes, it stores only some sessions itself. It would become unready during sequential requests.
+        ids = [f"generated-by-a-framework-{index}" for index in range(16)]
+        with ThreadPoolExecutor(len(ids)) as pool:
+            reasons = list(pool.map(adopt, ids))
+        assert set(reasons) - {None} == {"TIMED_OUT"}
+        for confirmed_id in (it for it, reason in zip(ids, reasons, strict=True) if reason is None):
+            assert "session" in call(region, other, "Get", sessionId=confirmed_id)
+        session_id = ids[reasons.index("TIMED_OUT")]
 
         def is_read_rejected() -> bool:
             reason = call(region, evicted, "Get", sessionId=session_id).get("reason")
