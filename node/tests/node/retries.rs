@@ -230,7 +230,7 @@ async fn pinned_key_is_detected_after_its_partition_moves_to_or_from_its_node() 
     }
 }
 
-/// Relays connections to `target` while `work` runs, and then closes them. Without a target, it closes each at once.
+/// Relays connections to `target` while `work` runs, and then closes them. Without a target, it closes each immediately.
 async fn with_relay<T>(listener: &TcpListener, target: Option<&str>, work: impl Future<Output = T>) -> T {
     let mut connections = JoinSet::new();
     let mut work = std::pin::pin!(work);
