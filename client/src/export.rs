@@ -92,6 +92,7 @@ impl Client {
                     records: records.to_vec(),
                     namespace_in_use,
                     exported_at_ms,
+                    keys: chunk.keys.clone(),
                 };
                 totals.add(&self.import_into_partition(partition, &request).await?);
             }

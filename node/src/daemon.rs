@@ -10,13 +10,11 @@ use std::time::Duration;
 use clap::{CommandFactory, Parser};
 use futures::FutureExt;
 use sojourn_base::env::Environment;
-use sojourn_base::security::ClusterKey;
 use sojourn_base::telemetry::{LoggingHandle, available_cpu_cores};
+use sojourn_config::internal::NodeKeys;
 use sojourn_config::internal::Settings;
-use sojourn_model::tokens::TokenIssuer;
-use sojourn_storage::store::{
-    EncryptedStore, SledStore, Store, StoreError, check_and_upgrade_format_version,
-};
+use sojourn_service::service::tokens::TokenEndpoints;
+use sojourn_storage::store::{SledStore, Store, StoreError, check_and_upgrade_format_version};
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -24,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::check::Permissions;
 use crate::file_permissions::{self, PermissionsError};
 use crate::http_server::OperationsTls;
+use crate::keys::{build_token_issuer, encrypt_store};
 use crate::long_polls::log_long_polls;
 use crate::memory_budget::MemoryBudget;
 use crate::recover::recover_stopped_node;
@@ -301,20 +300,17 @@ fn build_operations_http_router(
     env: &Environment,
 ) -> Result<axum::Router, RunError> {
     let metrics_login = config.api.metrics_need_login.then(|| process.token_endpoints.clone());
-    let secrets = config.keys.id_keys()?.access_token_signing_secrets();
-    let tokens = TokenIssuer::new(secrets, &config.node.cluster_id, config.api.token_algorithm);
+    let at_startup = build_token_issuer(&NodeKeys::load(&config.keys)?, config);
+    let endpoints = process.token_endpoints.clone();
+    let clock = env.clock.clone();
+    let jwks =
+        move || endpoints.get().map_or_else(|| at_startup.jwks_json(clock.wall_ms()), TokenEndpoints::jwks);
     let listen_host = sojourn_net::split_address(&config.api.health_listen).map(|(host, _)| host);
     let local_hosts = listen_host.into_iter().chain([config.node.advertised_host()]).map(str::to_owned);
     let console_hosts = local_hosts.chain(config.api.console_hosts.clone()).collect();
-    Ok(probes::probe_routes(
-        process.serving.clone(),
-        process.metrics.clone(),
-        metrics_login,
-        tokens,
-        env.clock.clone(),
-    )
-    .merge(console::console_routes(process.console.clone(), console_hosts))
-    .merge(token_endpoints::token_routes(process.token_endpoints.clone())))
+    Ok(probes::probe_routes(process.serving.clone(), process.metrics.clone(), metrics_login, Arc::new(jwks))
+        .merge(console::console_routes(process.console.clone(), console_hosts))
+        .merge(token_endpoints::token_routes(process.token_endpoints.clone())))
 }
 
 fn build_runtime() -> Result<Runtime, RunError> {
@@ -377,16 +373,14 @@ async fn open_store_or_stop(
 
 /// Opens the database in the data directory, and wraps it in a store that encrypts data at rest.
 fn open_encrypted_store(config: &Settings, env: &Environment) -> Result<Arc<dyn Store>, RunError> {
-    let key = ClusterKey::read(&config.keys.cluster_key_file)?;
+    // An unusable key file must not wait for a repair or a migration.
+    NodeKeys::load(&config.keys)?;
     let sled = SledStore::open(&config.node.data_dir, config.store.clone())?;
     check_and_upgrade_format_version(&*sled)?;
-
-    let disk_keys = config.keys.disk_keys()?;
-    let store =
-        EncryptedStore::open_with_disk_keys(sled.clone(), &key.at_rest_key(), disk_keys.as_ref(), &env.rng)?;
+    let store = encrypt_store(sled.clone(), config, env)?;
     // The worker of a store that failed to open would end, which counts as a failure of the node.
     sled.start_maintenance(env);
-    Ok(Arc::new(store))
+    Ok(store)
 }
 
 /// Returns a `Notify` that is signaled on every SIGHUP, the conventional request for a daemon to reload its

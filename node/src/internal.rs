@@ -3,13 +3,16 @@
 use std::sync::Arc;
 
 use sojourn_base::env::Environment;
-pub use sojourn_base::internal::{describe_build, set_commit, version_and_commit};
+pub use sojourn_base::internal::{
+    KeyFile, KeyKind, KeyState, RotationStep, describe_build, set_commit, version_and_commit,
+};
 use sojourn_config::internal::Settings;
 pub use sojourn_model::internal as model;
 pub use sojourn_service::internal as service;
 pub use sojourn_service::internal::readiness::fault_label;
 use sojourn_storage::store::Store;
 
+pub use crate::keys::encrypt_store;
 use crate::run::{DaemonResources, ProcessContext, RunError, run_with_resources};
 pub use crate::running_binary::running_binary_path;
 pub use crate::upgrade_state::UpgradeState;

@@ -24,6 +24,7 @@ mod http_port;
 mod http_server;
 #[doc(hidden)]
 pub mod internal;
+mod keys;
 mod long_polls;
 mod memory_budget;
 mod old_snapshot;

@@ -11,11 +11,9 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use sojourn_base::env::Clock;
 use sojourn_base::telemetry::Readiness;
 use sojourn_files::quantity::parse_duration;
 use sojourn_grpc::Metrics;
-use sojourn_model::tokens::TokenIssuer;
 use sojourn_replication::PeerWaitReason;
 
 use crate::token_endpoints;
@@ -33,12 +31,10 @@ pub(crate) fn probe_routes(
     readiness: Arc<Readiness>,
     metrics: Arc<OnceLock<Metrics>>,
     metrics_login: Option<token_endpoints::SharedTokenEndpoints>,
-    tokens: TokenIssuer,
-    clock: Arc<dyn Clock>,
+    jwks: Arc<dyn Fn() -> String + Send + Sync>,
 ) -> Router {
-    let tokens = Arc::new(tokens);
     let keys = move || {
-        let keys = tokens.jwks_json(clock.wall_ms());
+        let keys = jwks();
         async move { ([(CONTENT_TYPE, JWKS_CONTENT_TYPE)], keys) }
     };
     let started_node = metrics.clone();

@@ -1,4 +1,4 @@
-//! Reloads certificates, CRLs, grants, API keys and passwords when their files change, and on SIGHUP.
+//! Reloads keys, certificates, CRLs, grants, API keys and passwords when their files change, and on SIGHUP.
 //! Publishes the settings that are in effect, and the files that failed to load.
 
 use std::collections::BTreeMap;
@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 use tower::BoxError;
 use zeroize::Zeroizing;
 
+use crate::keys::KeyReloader;
 use crate::setting_digests::SettingDigests;
 
 const FILE_CHANGE_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -29,6 +30,7 @@ const CERTIFICATE_EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(24 * 6
 /// Content hashes of the TLS, grants and API keys files, for detecting changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct WatchedFileHashes {
+    key_files_hash: blake3::Hash,
     tls_files_hash: blake3::Hash,
     grants_file_hash: blake3::Hash,
     api_keys_file_hash: blake3::Hash,
@@ -43,6 +45,7 @@ impl WatchedFileHashes {
     pub(crate) fn from_config(config: &Settings) -> Self {
         let TlsFiles { cert_file, key_file, ca_file, crl_file } = &config.tls;
         Self {
+            key_files_hash: hash_files([&config.keys.cluster_key_file, &config.keys.disk_key_file]),
             tls_files_hash: hash_files([cert_file, key_file, ca_file].into_iter().chain(crl_file)),
             grants_file_hash: hash_files([&config.access.grants_file]),
             api_keys_file_hash: hash_files([&config.access.api_keys_file]),
@@ -95,6 +98,7 @@ pub(crate) struct CredentialReloader {
     pub(crate) digests: Mutex<SettingDigests>,
     /// The error of each file whose last reload failed, by setting. The password stores keep their own.
     pub(crate) errors: Mutex<BTreeMap<String, String>>,
+    pub(crate) keys: KeyReloader,
 }
 
 impl CredentialReloader {
@@ -137,6 +141,12 @@ impl CredentialReloader {
     }
 
     fn reload_files(&self, loaded: &WatchedFileHashes, current: &WatchedFileHashes, is_requested: bool) {
+        self.reload("keys", current.key_files_hash != loaded.key_files_hash, || {
+            if let Some(keys) = self.keys.reload(&self.config, &self.env)? {
+                self.digests.lock().set_cluster_keys(&keys.cluster);
+            }
+            Ok(())
+        });
         self.reload("tls", is_requested || current.tls_files_hash != loaded.tls_files_hash, || {
             self.reload_tls()
         });

@@ -1,6 +1,7 @@
 //! Assembles a node from its components and runs it. `sojournd` and the simulator both use this code.
 
 use std::future::Future;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -14,13 +15,13 @@ use sojourn_base::transport::{
     ClientBufferBudget, PeerChannels, SharedListener, TlsChannels, TransportError,
     serve_until_future_completes, serve_with_admission_policy, startup_routes,
 };
+use sojourn_config::internal::NodeKeys;
 use sojourn_config::internal::Settings;
 use sojourn_grpc::internal::GrpcApiInputs;
 use sojourn_grpc::{GrpcApi, Metrics, StreamShutdown, TokenEndpoints};
 use sojourn_http::internal::HttpServerInputs;
-use sojourn_membership::internal::start_membership_service;
+use sojourn_membership::internal::{RecordInputs, start_membership_service};
 use sojourn_membership::{LocalNode, MembershipHandle, StartupService};
-use sojourn_model::tokens::TokenIssuer;
 use sojourn_redis::{RedisListener, RedisServer, RedisServerDependencies};
 use sojourn_replication::Replication;
 use sojourn_service::access::{AccessControl, Grants};
@@ -36,6 +37,7 @@ use tonic::service::Routes;
 use crate::admission::GrpcAdmissionControl;
 use crate::console::{Console, ConsoleDependencies};
 use crate::disk_watch::SharedEngine;
+use crate::keys::{KeyReloader, build_token_issuer, follow_index_keys};
 use crate::memory_budget::MemoryBudget;
 use crate::readiness::apply_verdicts;
 use crate::reload::{CredentialReloader, WatchedFileHashes};
@@ -106,7 +108,8 @@ pub(crate) async fn run_with_resources(
     let file_hashes = WatchedFileHashes::from_config(&config);
     // It was loaded before the database was opened, and may have been renewed since.
     operations_certificate.as_deref().map(ServerCertificate::reload).transpose()?;
-    let key = ClusterKey::read(&config.keys.cluster_key_file)?;
+    let keys = NodeKeys::load(&config.keys)?;
+    let key = keys.cluster.first_key();
     let cluster_id = &config.node.cluster_id;
     let identity = config.node.identity();
     let tls = NodeTls::load(&config.tls, cluster_id, &identity, env.clock.clone())?;
@@ -129,19 +132,19 @@ pub(crate) async fn run_with_resources(
     // An unusable console password does not prevent startup. The console reports the problem at each login
     // attempt instead.
     let console_password = Arc::new(PasswordStore::from_files(config.console_password_files()));
-    let access_control = init_access_control(&config, &key, &env)?;
+    let access_control = init_access_control(&config, keys.cluster.active_key(), &env)?;
     if let Some(keys) = http_port::read_api_keys(&config)? {
         access_control.replace_api_keys(&keys);
     }
     let listener = SharedListener::new(listener);
-    let setting_digests = SettingDigests::new(&config, &key, &tls)?;
+    let setting_digests = SettingDigests::new(&config, &keys.cluster, &tls)?;
     let startup_service = StartupService::default();
     // Boxed because the wrapper below would otherwise hold several copies of this large future.
     let start = Box::pin(RunningNode::start(
         &config,
         &env,
         &store,
-        &key,
+        &keys,
         (&tls, &access_control),
         &startup_service,
         process,
@@ -225,6 +228,13 @@ pub(crate) async fn run_with_resources(
         monitor: node.grpc_api.start_settings_monitor(node.peer_channels.clone()),
         digests: Mutex::new(setting_digests),
         errors: Mutex::default(),
+        keys: KeyReloader {
+            loaded: Mutex::new(keys.clone()),
+            store: store.clone(),
+            users: node.grpc_api.key_users(),
+            access_control: access_control.clone(),
+            revision: node.key_file_revision.clone(),
+        },
     };
     env.spawn.spawn_worker_until("run.reload", &node.stream_shutdown.stopping, reloader.run(file_hashes));
     let client_buffer_budget = ClientBufferBudget::new(config.transport.client_buffer_bytes_max);
@@ -390,6 +400,7 @@ struct RunningNode {
     grpc_api: GrpcApi,
     readiness: Arc<Readiness>,
     stream_shutdown: StreamShutdown,
+    key_file_revision: Arc<AtomicU64>,
 }
 
 impl RunningNode {
@@ -397,7 +408,7 @@ impl RunningNode {
         config: &Settings,
         env: &Environment,
         store: &Arc<dyn Store>,
-        key: &ClusterKey,
+        keys: &NodeKeys,
         (tls, access): (&NodeTls, &Arc<AccessControl>),
         startup_service: &StartupService,
         process: &ProcessContext,
@@ -405,10 +416,16 @@ impl RunningNode {
         let routes = config.node.routes.clone();
         let peer_channels: Arc<dyn PeerChannels> =
             Arc::new(TlsChannels::new(env.clone(), tls.clone(), config.transport.clone(), routes));
+        let key = keys.cluster.first_key();
+        let key_file_revision = Arc::new(AtomicU64::new(keys.cluster.revision()));
         let membership_handle = start_membership_service(
             build_local_node(config, key),
             config.membership.clone(),
-            config.replication.minority,
+            RecordInputs {
+                minority: config.replication.minority,
+                index_keys: keys.proposed_index_keys(),
+                key_file_revision: key_file_revision.clone(),
+            },
             store.clone(),
             env.clone(),
             peer_channels.clone(),
@@ -461,20 +478,20 @@ impl RunningNode {
             endings: stream_shutdown.clone(),
             key_secret: key.session_id_hash_secret(),
             tls: tls.clone(),
-            tokens: Arc::new(
-                TokenIssuer::new(
-                    id_keys.access_token_signing_secrets(),
-                    &config.node.cluster_id,
-                    config.api.token_algorithm,
-                )
-                .with_issuer(&config.api.token_issuer),
-            ),
+            tokens: Arc::new(build_token_issuer(keys, config)),
             config,
             logs: process.logs.clone(),
             cores: process.cores,
             access: access.clone(),
             id_keys,
         });
+        grpc_api.key_users().apply(keys);
+        let follow = follow_index_keys(
+            &membership_handle,
+            keys.index_key_cipher(),
+            grpc_api.request_service().clone(),
+        );
+        env.spawn.spawn_worker_until("run.index_keys", &stream_shutdown.stopping, follow);
         // Operators can use a node that is not ready, so the stored revocations must apply before its ports serve.
         access.load_cluster_rules().await;
         grpc_api.request_service().redis_key_service().configure(RedisKeySettings {
@@ -499,6 +516,7 @@ impl RunningNode {
             grpc_api,
             readiness,
             stream_shutdown,
+            key_file_revision,
         })
     }
 

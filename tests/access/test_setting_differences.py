@@ -167,6 +167,8 @@ def test_every_documented_setting_is_compared_in_its_scope(cluster, tmp_path):
             expected |= dict.fromkeys(re.findall("`(.*?)`", row), "eu-2" if scope[1] == "Cluster" else "eu-1, eu-2")
     # It would hide audit.on_failure, so the next test covers it.
     del expected["audit.file"]
+    # A rotation cannot be undone, so the suite `keys` covers it.
+    del expected["keys.cluster_key_file"]
     node.stop()
     configure(node, settings)
     node.start(node.binaries)

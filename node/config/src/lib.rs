@@ -15,6 +15,7 @@ mod http_url;
 #[doc(hidden)]
 pub mod internal;
 mod node;
+mod node_keys;
 mod paths;
 mod redis;
 mod replication;

@@ -67,7 +67,7 @@ pub struct NodeConfig {
     pub routes: PeerAddressOverrides,
 }
 
-/// The paths of the key files. Each file contains 32 bytes as 64 hexadecimal digits.
+/// The paths of the key files. Each file contains 32 bytes as 64 hexadecimal digits, or the keys of its rotations.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KeyFiles {
@@ -81,12 +81,11 @@ pub struct KeyFiles {
     /// start with the new key. Default: empty.
     #[serde(default)]
     pub previous_disk_key_file: PathBuf,
-    /// The file with the key that hashes the IDs of new sessions and signs access tokens. It must be the same
-    /// on all nodes. Default: empty, which uses the cluster key.
+    /// The file with the key from which a new cluster derives its index key, which hashes session IDs, and its first
+    /// signing key. It must be the same on all nodes. Default: empty, which uses the cluster key.
     #[serde(default)]
     pub id_key_file: PathBuf,
-    /// Additional key files for hashing session IDs, for use during a key rotation. List the upcoming key,
-    /// and any old keys that existing sessions still use. Default: none.
+    /// Further ID keys, whose sessions and tokens the node accepts. Default: none.
     #[serde(default)]
     pub other_id_key_files: Vec<PathBuf>,
 }

@@ -40,6 +40,7 @@ security_settings! {
     AuditFailure = "audit.on_failure";
     Gateways = "http.gateway";
     OidcProviders = "http.oidc_provider";
+    ClusterKeyFile = "keys.cluster_key_file";
     IdKey = "keys.id_key_file";
     OtherIdKeys = "keys.other_id_key_files";
     RedisNamespace = "redis.namespace";

@@ -22,18 +22,9 @@ use tonic::{Request, Response, Status};
 
 use super::handler::RequestHandler;
 use super::keep_alive::{KEEPALIVE_INTERVAL, with_keepalive_messages};
+use super::key_status::KeyReporter;
 use super::status::{Failure, Reason};
 use super::{diagnostics, timeout};
-
-/// Describes the node's disk encryption key and session ID hashing keys, for status responses. It contains no
-/// key material.
-#[derive(Clone)]
-pub(super) struct DiskAndIdKeyInfo {
-    pub(super) disk_key_kind: pb::DiskKey,
-    /// The fingerprints of the keys with which the node hashes session IDs. The key for new sessions comes
-    /// first.
-    pub(super) session_id_hash_key_fingerprints: Vec<String>,
-}
 
 /// The implementation of the gRPC `ClusterService`.
 pub(super) struct ClusterServiceImpl {
@@ -43,7 +34,7 @@ pub(super) struct ClusterServiceImpl {
     tls: NodeTls,
     log_filter_handle: Option<Arc<LoggingHandle>>,
     shutdown_token: CancellationToken,
-    disk_and_id_key_info: DiskAndIdKeyInfo,
+    key_reporter: Arc<KeyReporter>,
     /// When the service was created, on the monotonic clock.
     started_at: Duration,
 }
@@ -58,7 +49,7 @@ impl ClusterServiceImpl {
         tls: NodeTls,
         log_filter_handle: Option<Arc<LoggingHandle>>,
         shutdown_token: CancellationToken,
-        disk_and_id_key_info: DiskAndIdKeyInfo,
+        key_reporter: Arc<KeyReporter>,
     ) -> Self {
         let started_at = handler.coordinator.env.clock.monotonic();
         Self {
@@ -68,7 +59,7 @@ impl ClusterServiceImpl {
             tls,
             log_filter_handle,
             shutdown_token,
-            disk_and_id_key_info,
+            key_reporter,
             started_at,
         }
     }
@@ -229,8 +220,9 @@ impl ClusterService for ClusterServiceImpl {
             revocations_ages: handler.encode_revocation_lags(),
             cache_bytes_max: handler.coordinator.engine.cache_limit_bytes() as u64,
             cores: handler.cpu_cores,
-            disk_key: self.disk_and_id_key_info.disk_key_kind.into(),
-            id_key_fingerprints: self.disk_and_id_key_info.session_id_hash_key_fingerprints.clone(),
+            disk_key: self.key_reporter.disk_key_kind.into(),
+            id_key_fingerprints: self.key_reporter.id_key_fingerprints.clone(),
+            keys: self.key_reporter.status(&self.membership_handle),
         }))
     }
 

@@ -23,6 +23,7 @@ mod health;
 #[doc(hidden)]
 pub mod internal;
 mod keep_alive;
+mod key_status;
 mod metrics;
 mod node_changes;
 mod pipeline;

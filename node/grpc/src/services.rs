@@ -1,19 +1,16 @@
 //! Builds the gRPC services that a node offers to clients and operators.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use sojourn_base::env::Environment;
 use sojourn_base::security::{NodeTls, PasswordStore, SessionIdKeys};
 use sojourn_base::telemetry::{LoggingHandle, Readiness, RequestCounters, TraceSampler};
 use sojourn_base::transport::{LogoutTasks, PeerChannels};
-use sojourn_config::KeyFiles;
 use sojourn_config::internal::Settings;
 use sojourn_membership::{MembershipHandle, MembershipWatch};
 use sojourn_model::session::ReplicaId;
 use sojourn_model::tokens::TokenIssuer;
 use sojourn_proto::access::v1::access_service_server::AccessServiceServer;
-use sojourn_proto::cluster::v1::DiskKey;
 use sojourn_proto::cluster::v1::cluster_service_server::ClusterServiceServer;
 use sojourn_proto::cluster::v1::region_service_server::RegionServiceServer;
 use sojourn_proto::cluster::v1::upgrade_service_server::UpgradeServiceServer;
@@ -42,7 +39,7 @@ use tonic::service::interceptor::InterceptedService;
 use super::access_service::AccessServiceImpl;
 use super::backup_service::BackupServiceImpl;
 use super::caller::mark_as_internal;
-use super::cluster_service::{ClusterServiceImpl, DiskAndIdKeyInfo};
+use super::cluster_service::ClusterServiceImpl;
 use super::directory::{AdoptionServiceImpl, DirectoryServiceImpl, ErasureServiceImpl};
 use super::explain::ExplainServiceImpl;
 use super::export_service::ExportServiceImpl;
@@ -50,6 +47,7 @@ use super::feed_service::FeedServiceImpl;
 use super::forwarded::ForwardedRequestHandler;
 use super::handler::RequestHandler;
 use super::health;
+use super::key_status::{KeyReporter, KeyUsers};
 use super::metrics::Metrics;
 use super::pipeline::PipelinedSessionServer;
 use super::region_service::RegionServiceImpl;
@@ -135,7 +133,7 @@ pub struct GrpcApi {
     feed: Arc<ChangeFeedService>,
     exports: Arc<RecordExportService>,
     tokens: AccessTokenService,
-    crypto_key_summary: DiskAndIdKeyInfo,
+    key_reporter: Arc<KeyReporter>,
 }
 
 impl GrpcApi {
@@ -198,22 +196,27 @@ impl GrpcApi {
             configured_minority: parts.config.replication.minority,
             access_control: parts.access,
         });
+        let tokens = AccessTokenService::new(service.clone(), parts.tokens);
         Self {
             handler,
-            membership_handle: parts.members,
+            membership_handle: parts.members.clone(),
             disk_store: parts.store,
             stream_shutdown: parts.endings,
             tls: parts.tls,
             log_filter_handle: parts.logs,
             access_rules,
             feed: Arc::new(ChangeFeedService::new(service.clone())),
-            exports: Arc::new(RecordExportService::new(service.clone(), &parts.key_secret)),
-            tokens: AccessTokenService::new(service, parts.tokens),
-            crypto_key_summary: DiskAndIdKeyInfo {
-                disk_key_kind: disk_key_kind(&parts.config.keys),
-                session_id_hash_key_fingerprints: parts.id_keys.fingerprints(),
-            },
+            exports: Arc::new(RecordExportService::new(service, parts.members, &parts.key_secret)),
+            key_reporter: Arc::new(KeyReporter::new(&parts.config.keys, &parts.id_keys, tokens.clone())),
+            tokens,
         }
+    }
+
+    /// Unstable. Returns the handle through which the API gets rotated keys.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn key_users(&self) -> KeyUsers {
+        KeyUsers { service: self.handler.request_service.clone(), reporter: self.key_reporter.clone() }
     }
 
     /// Unstable. Returns a receiver of the node's readiness verdict.
@@ -314,7 +317,7 @@ impl GrpcApi {
         let tls = self.tls.clone();
         let logs = self.log_filter_handle.clone();
         let stopping = self.stream_shutdown.stopping.clone();
-        let keys = self.crypto_key_summary.clone();
+        let keys = self.key_reporter.clone();
         let handler = self.handler.clone();
         ClusterServiceServer::new(ClusterServiceImpl::new(handler, members, store, tls, logs, stopping, keys))
     }
@@ -410,16 +413,5 @@ impl GrpcApi {
             .add_service(self.erasure_service())
             .add_service(self.adoption_service())
             .add_service(tokens)
-    }
-}
-
-/// Returns which kind of key encrypts the node's disk, according to the configured key files. The disk need
-/// not be checked, because a node with the wrong key does not start.
-fn disk_key_kind(keys: &KeyFiles) -> DiskKey {
-    let is_set = |file: &Path| !file.as_os_str().is_empty();
-    match (is_set(&keys.disk_key_file), is_set(&keys.previous_disk_key_file)) {
-        (false, _) => DiskKey::Cluster,
-        (true, false) => DiskKey::Own,
-        (true, true) => DiskKey::OwnAndPrevious,
     }
 }

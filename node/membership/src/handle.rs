@@ -12,6 +12,7 @@ use sojourn_storage::store::{Store, StoreError};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::cluster_record::RecordInputs;
 use super::core::MembershipCore;
 use super::service::MembershipServiceImpl;
 use super::{
@@ -51,7 +52,16 @@ impl MembershipHandle {
         channels: Arc<dyn PeerChannels>,
         startup_service: &StartupService,
     ) -> Result<Self, MembershipError> {
-        start::start_membership_service(local, config, None, store, env, channels, startup_service).await
+        start::start_membership_service(
+            local,
+            config,
+            RecordInputs::default(),
+            store,
+            env,
+            channels,
+            startup_service,
+        )
+        .await
     }
 
     /// Returns a receiver that provides the current membership and notifies of changes.

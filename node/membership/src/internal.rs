@@ -1,4 +1,6 @@
 //! Unstable. What only Sojourn's own crates may use. No release freezes it.
 
-pub use crate::cluster_record::{ClusterRecord, FinalizeError, MinorityPolicy};
+pub use crate::cluster_record::{
+    AddIndexKeysError, ClusterRecord, FinalizeError, MinorityPolicy, RecordInputs,
+};
 pub use crate::start::start_membership_service;

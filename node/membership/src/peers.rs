@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::bootstrap::NODE_STARTING_STATUS_DETAILS;
-use super::cluster_record::{ClusterRecord, RecordKeeper};
+use super::cluster_record::RecordKeeper;
 use super::identity::decode_hex;
 use super::{
     ChangeOutcome, ChangeRejection, ClusterState, JoinCandidate, MembershipChange, MembershipError,
@@ -77,6 +77,7 @@ impl PeerClients {
             epoch: self.membership_epoch(),
             key_fingerprint: self.key_fingerprint.map(KeyFingerprint::to_bytes).unwrap_or_default().into(),
             founds: may_bootstrap,
+            key_file_revision: self.record.as_deref().map_or(0, RecordKeeper::key_file_revision),
         };
         let mut client = self.client_for_address(address, ExpectedPeerIdentity::AnyNode);
         let response = await_response_with_timeout(self.request_timeout, client.join(request)).await;
@@ -86,7 +87,7 @@ impl PeerClients {
         let replica = replica.ok_or_else(|| error_from_status(address, &invalid_id()))?;
         // A new node must have the record before it saves its replica ID. Members get it only from members.
         if let (Some(keeper), Some(record), None) = (&self.record, &response.record, &self.membership_watch) {
-            keeper.merge(ClusterRecord::from_message(record)).await?;
+            keeper.merge_message(record).await?;
         }
         Ok((ReplicaId(replica), disk::decode_json(&response.state)?))
     }

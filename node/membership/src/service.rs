@@ -64,6 +64,7 @@ impl MembershipService for MembershipServiceImpl {
         )?;
         self.check_cluster_key(&candidate, KeyFingerprint::from_bytes(&request.key_fingerprint))?;
         self.check_release(&candidate, request.data_format)?;
+        self.check_key_file_revision(&candidate, request.key_file_revision)?;
         // Use half of the request timeout, so that the joining node still receives the response if the
         // cluster has no leader.
         let timeout = Duration::from_millis(self.core.config.call_timeout_ms / 2);
@@ -237,6 +238,20 @@ impl MembershipServiceImpl {
         }
         let rule = format!("must be upgraded: this cluster uses data format {required_format}");
         let refusal = ChangeRejection::Invalid { what: "the node's release".to_owned(), rule };
+        sojourn_base::warn!(name = candidate.name, region = candidate.region, %refusal, "rejected a node");
+        Err(change_rejection_to_grpc_status(&refusal))
+    }
+
+    /// Rejects a new node whose key file is from before a rotation. It would use a retired key, or lack the active one.
+    fn check_key_file_revision(&self, candidate: &JoinCandidate, revision: u64) -> Result<(), Status> {
+        let required = self.core.record.key_file_revision();
+        if revision >= required || self.is_member(candidate) {
+            return Ok(());
+        }
+        let rule = format!(
+            "has revision {revision}, but the cluster's keys have been rotated to revision {required}"
+        );
+        let refusal = ChangeRejection::Invalid { what: "keys.cluster_key_file".to_owned(), rule };
         sojourn_base::warn!(name = candidate.name, region = candidate.region, %refusal, "rejected a node");
         Err(change_rejection_to_grpc_status(&refusal))
     }

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::addresses::{AddressExchange, SavedPeerAddresses};
 use super::announce::register_node_until_committed;
 use super::bootstrap::{BootstrapOrJoinContext, obtain_replica_id};
-use super::cluster_record::{ClusterRecord, MinorityPolicy, RecordKeeper};
+use super::cluster_record::{ClusterRecord, RecordInputs, RecordKeeper};
 use super::core::MembershipCore;
 use super::disk::MembershipStore;
 use super::error::ensure_not_removed;
@@ -37,15 +37,14 @@ use super::{
 /// The replica ID of the node that bootstraps the cluster.
 pub(super) const BOOTSTRAP_REPLICA_ID: ReplicaId = ReplicaId(1);
 
-/// Bootstraps, joins or resumes the cluster's Raft group on this node. A new cluster records `minority`, or else
-/// [`MinorityPolicy::Stop`].
+/// Bootstraps, joins or resumes the cluster's Raft group on this node.
 ///
 /// The future is boxed so that the Raft code is compiled once, in this crate. The body of an `async fn` is
 /// compiled in each crate that awaits it.
 pub fn start_membership_service(
     local_node: LocalNode,
     config: MembershipConfig,
-    minority: Option<MinorityPolicy>,
+    record_inputs: RecordInputs,
     store: Arc<dyn Store>,
     env: Environment,
     grpc_channels: Arc<dyn PeerChannels>,
@@ -54,7 +53,7 @@ pub fn start_membership_service(
     Box::pin(bootstrap_join_or_resume(
         local_node,
         config,
-        minority,
+        record_inputs,
         store,
         env,
         grpc_channels,
@@ -65,7 +64,7 @@ pub fn start_membership_service(
 async fn bootstrap_join_or_resume(
     local_node: LocalNode,
     config: MembershipConfig,
-    minority: Option<MinorityPolicy>,
+    record_inputs: RecordInputs,
     store: Arc<dyn Store>,
     env: Environment,
     grpc_channels: Arc<dyn PeerChannels>,
@@ -78,7 +77,9 @@ async fn bootstrap_join_or_resume(
     let mut contacts = SavedPeerAddresses::load(&disk).await?;
     grpc_channels.recall(&contacts.dns_cache);
     let join_candidate = identity.build_join_candidate(&local_node);
-    let record = Arc::new(RecordKeeper::load(disk.clone(), join_candidate.store_id.clone()).await?);
+    let minority = record_inputs.minority;
+    let record =
+        Arc::new(RecordKeeper::load(disk.clone(), join_candidate.store_id.clone(), record_inputs).await?);
     let peer_clients = PeerClients {
         record: Some(record.clone()),
         grpc_channels,

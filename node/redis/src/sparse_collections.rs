@@ -138,16 +138,25 @@ impl Tree<'_> {
         Ok(shards.vacant_children())
     }
 
+    /// Returns a child's copies in all regions, under every index secret. Returns `None` if a replica is unreachable.
+    async fn read_all_copies(&self, child: &VacantChild) -> Result<Option<Vec<Bytes>>, Failure> {
+        let mut copies = Vec::new();
+        for key in self.keys.possible_record_keys(self.permit.namespace(), &child.name()) {
+            let Some(found) = self.keys.read_all_copies(key).await? else { return Ok(None) };
+            copies.extend(found);
+        }
+        Ok(Some(copies))
+    }
+
     /// Returns a hash of each child's copies in all regions, if they are all vacant. Returns `None` if a replica is
     /// unreachable.
     async fn hash_vacant_copies(
         &self,
         children: &[VacantChild],
     ) -> Result<Option<Vec<Option<u128>>>, Failure> {
-        let key = |child: &VacantChild| self.keys.record_key(self.permit.namespace(), &child.name());
         let mut hashes = Vec::new();
-        for copies in try_join_all(children.iter().map(|child| self.keys.read_all_copies(key(child)))).await?
-        {
+        let reads: Vec<_> = children.iter().map(|child| self.read_all_copies(child)).collect();
+        for copies in try_join_all(reads).await? {
             let Some(copies) = copies else { return Ok(None) };
             let mut hash = Some(0_u128);
             for copy in &copies {

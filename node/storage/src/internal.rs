@@ -2,6 +2,7 @@
 
 pub use crate::engine::feeds::catch_up::{CatchUpPage, WantedWrites};
 pub use crate::engine::write::staged::PublishOptions;
+pub use crate::store::encryption::StoreKeys;
 pub use crate::store::faulty_disk::{drop_cached_pages, is_device_error};
 pub use crate::store::format::{PREVIOUS_DATA_FORMAT, read_cluster_record, save_cluster_record};
 pub use crate::store::incremental::{BatchParts, PurgeProgress};

@@ -1,4 +1,4 @@
-//! Tests rotating the ID key, which hashes session IDs, while sessions are live.
+//! Tests changing the ID key while sessions are live.
 
 use sojourn_proto::directory::v1::EndAllSessionsRequest;
 use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
@@ -10,8 +10,7 @@ use crate::support::nodes::{
     wait_for_stable_cluster, wait_until,
 };
 
-/// Returns the `[keys]` settings for the four steps of an ID key rotation. A cluster stays at the third step
-/// until all older sessions have expired.
+/// Returns the `[keys]` settings for the four steps of an ID key rotation in the previous release.
 fn key_rotation_steps(cluster: &TestCluster) -> [String; 4] {
     let file = |name: &str| cluster.dir().join(name).display().to_string();
     std::fs::write(cluster.dir().join("next.key"), "a5".repeat(32)).unwrap();
@@ -85,7 +84,8 @@ async fn sessions_survive_id_key_rotation() {
 
     let node = cluster.start(0, &after).await;
     node.get_session(&new).await.unwrap();
-    assert_rejected(node.get_session(&exempt).await, Code::NotFound, "SESSION_NOT_FOUND");
+    node.get_session(&exempt).await.unwrap();
+    assert_rejected(node.get_session(&plain).await, Code::FailedPrecondition, "SESSION_REVOKED");
     node.stop().await;
 }
 

@@ -114,6 +114,7 @@ impl Import<'_> {
             let chunk = ExportChunk {
                 lineage: header.lineage.clone(),
                 fingerprint: header.fingerprint.clone(),
+                keys: header.keys.clone(),
                 records,
                 ..ExportChunk::default()
             };

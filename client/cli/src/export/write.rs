@@ -67,6 +67,7 @@ pub(crate) async fn export_namespace(
         began_at_ms: host::now_unix_ms(),
         lineage: first.lineage.clone(),
         fingerprint: first.fingerprint.clone(),
+        keys: first.keys.clone(),
         ..FileHeader::default()
     };
     let mut file = ExportWriter::new(BufWriter::new(temp_file), key, header).map_err(write_error)?;

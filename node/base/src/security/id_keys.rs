@@ -1,6 +1,7 @@
-//! The ID keys, which hash session IDs and derive the signing keys of access tokens. They can be rotated
-//! without ending sessions.
+//! The configured ID keys. They hash session IDs until the cluster has recorded its index keys, and are the source of the
+//! signing keys of access tokens until those are first rotated.
 
+use super::index_keys::IndexKeyCipher;
 use super::{ClusterKey, KeyFingerprint};
 
 /// The secret keys that are used to hash session IDs and to derive the signing keys of access tokens.
@@ -64,6 +65,13 @@ impl SessionIdKeys {
             )
         };
         self.iter_keys().map(name_and_secret).collect()
+    }
+
+    /// Unstable. Returns the index key of each ID key, starting with the current one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn wrap_index_keys(&self, cipher: &IndexKeyCipher) -> Vec<String> {
+        self.iter_keys().filter_map(|key| cipher.wrap(key)).collect()
     }
 
     /// Returns the fingerprints of all keys, starting with the current key.

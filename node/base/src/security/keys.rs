@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use sojourn_files::text;
-use zeroize::Zeroize;
+use zeroize::{Zeroize, Zeroizing};
 
 use super::KeyFingerprint;
+use super::key_file::KeyFile;
 
 const SESSION_SECRET_DERIVATION_CONTEXT: &str = "sojourn 2026-11 session key hash v1";
 const AT_REST_KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-11 store sealing v1";
@@ -39,16 +39,22 @@ pub enum KeyError {
 }
 
 impl ClusterKey {
-    /// Reads a key file that contains 64 hexadecimal digits. Surrounding whitespace is ignored.
+    /// Reads a key file that contains 64 hexadecimal digits. Surrounding whitespace is ignored. From a file that
+    /// `sojourn keys rotate` has written, it returns the oldest key.
     ///
     /// # Errors
     /// Fails if the file cannot be read or has any other content.
     pub fn read(path: &Path) -> Result<Self, KeyError> {
-        let printable_path = || text::display_path(path);
-        let text = text::read(path)
-            .map_err(|error| KeyError::Unreadable { path: printable_path(), detail: error.to_string() })?;
-        let key = Self::parse(text.trim());
-        key.ok_or_else(|| KeyError::Malformed { path: printable_path() })
+        KeyFile::read(path).map(|file| Self { bytes: file.first_key().bytes })
+    }
+
+    pub(super) fn from_bytes(bytes: [u8; 32]) -> Self {
+        Self { bytes }
+    }
+
+    pub(super) fn to_hex(&self) -> Zeroizing<String> {
+        let digits = self.bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+        Zeroizing::new(digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect())
     }
 
     /// Parses a key from exactly 64 hexadecimal digits. Returns `None` for any other input.

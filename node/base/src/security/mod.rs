@@ -3,6 +3,8 @@
 mod fingerprint;
 mod id_keys;
 pub mod identity;
+pub(crate) mod index_keys;
+pub(crate) mod key_file;
 pub mod keys;
 mod own_certificate;
 mod password;

@@ -10,6 +10,7 @@ use sojourn_storage::store::keys::DISK_FORMAT_VERSION;
 use tokio::sync::watch;
 
 use super::ClusterRecord;
+use super::index_keys::INDEX_KEYS_MAX;
 use crate::core::{Backoff, MembershipCore};
 use crate::{MembershipHandle, Node};
 
@@ -30,6 +31,24 @@ pub enum FinalizeError {
     Disk(#[from] StoreError),
 }
 
+/// Why the index keys of an export were not added.
+#[derive(Debug, thiserror::Error)]
+pub enum AddIndexKeysError {
+    /// The previous release would not know them.
+    #[error(
+        "the records were hashed with an ID key that this cluster lacks; run `sojourn upgrade finalize` first"
+    )]
+    NotFinalized,
+    /// The cluster has too many.
+    #[error(
+        "the records were hashed with an ID key that this cluster lacks, and it may have only {INDEX_KEYS_MAX}"
+    )]
+    Full,
+    /// This node's disk failed.
+    #[error(transparent)]
+    Disk(#[from] StoreError),
+}
+
 /// The name of each other member, and its record if it responded. That of an older release is all zeros.
 struct MemberRecords(Vec<(String, Option<pb::ClusterRecord>)>);
 
@@ -47,6 +66,32 @@ impl MembershipHandle {
     #[must_use]
     pub fn watch_cluster_record(&self) -> watch::Receiver<ClusterRecord> {
         self.membership_core.record.watch()
+    }
+
+    /// Unstable. Returns a receiver of the cluster's index keys. They apply once the upgrade is finalized.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn watch_index_keys(&self) -> watch::Receiver<Vec<String>> {
+        self.membership_core.record.watch_index_keys()
+    }
+
+    /// Unstable. Adds keys that only find existing records, and sends them to the reachable members.
+    #[doc(hidden)]
+    pub fn add_index_keys<'a>(&'a self, keys: &'a [String]) -> BoxFuture<'a, Result<(), AddIndexKeysError>> {
+        let core = &self.membership_core;
+        Box::pin(async move {
+            if !core.record.get().is_finalized() {
+                return Err(AddIndexKeysError::NotFinalized);
+            }
+            let recorded = core.record.watch_index_keys();
+            let extended = [&recorded.borrow()[..], keys].concat();
+            core.record.merge_with_index_keys(ClusterRecord::default(), &extended).await?;
+            if !keys.iter().all(|key| recorded.borrow().contains(key)) {
+                return Err(AddIndexKeysError::Full);
+            }
+            core.exchange_records().await;
+            Ok(())
+        })
     }
 
     /// Unstable. Switches the cluster to the data format of this release.

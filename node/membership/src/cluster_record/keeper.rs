@@ -1,13 +1,15 @@
 //! Stores this node's cluster record, and publishes it.
 
+use serde::{Deserialize, Serialize};
 use sojourn_proto::membership::v1 as pb;
-use sojourn_storage::internal::{read_cluster_record, save_cluster_record};
+use sojourn_storage::internal::{PREVIOUS_DATA_FORMAT, read_cluster_record, save_cluster_record};
 use sojourn_storage::store::keys::DISK_FORMAT_VERSION;
 use sojourn_storage::store::{Store, StoreError, check_and_upgrade_format_version};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::sync::{Mutex, watch};
 
-use super::{ClusterRecord, MinorityPolicy};
+use super::{ClusterRecord, MinorityPolicy, RecordInputs, index_keys};
 use crate::disk::{self, MembershipStore};
 use crate::{Membership, NodeState};
 
@@ -16,17 +18,49 @@ pub(crate) struct RecordKeeper {
     store_id: String,
     /// Only ever contains a record that is synced to disk.
     saved: watch::Sender<ClusterRecord>,
+    saved_index_keys: watch::Sender<Vec<String>>,
     save_lock: Arc<Mutex<()>>,
+    inputs: RecordInputs,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct StoredRecord {
+    #[serde(flatten)]
+    record: ClusterRecord,
+    #[serde(default)]
+    index_keys: Vec<String>,
 }
 
 impl RecordKeeper {
-    pub(crate) async fn load(disk: MembershipStore, store_id: String) -> Result<Self, StoreError> {
+    pub(crate) async fn load(
+        disk: MembershipStore,
+        store_id: String,
+        inputs: RecordInputs,
+    ) -> Result<Self, StoreError> {
         let read = |store: &dyn Store| {
             check_and_upgrade_format_version(store)?;
             read_cluster_record(store)?.map(|bytes| disk::decode_json(&bytes)).transpose()
         };
-        let saved = watch::Sender::new(disk.run_on_store(read).await?.unwrap_or_default());
-        Ok(Self { disk, store_id, saved, save_lock: Arc::default() })
+        let stored: StoredRecord = disk.run_on_store(read).await?.unwrap_or_default();
+        let keeper = Self {
+            disk,
+            store_id,
+            saved: watch::Sender::new(stored.record),
+            saved_index_keys: watch::Sender::new(stored.index_keys),
+            save_lock: Arc::default(),
+            inputs,
+        };
+        // The first records of data format 13 had no index keys.
+        keeper.merge(ClusterRecord::default()).await?;
+        Ok(keeper)
+    }
+
+    pub(crate) fn watch_index_keys(&self) -> watch::Receiver<Vec<String>> {
+        self.saved_index_keys.subscribe()
+    }
+
+    pub(crate) fn key_file_revision(&self) -> u64 {
+        self.inputs.key_file_revision.load(Ordering::Relaxed)
     }
 
     pub(crate) fn get(&self) -> ClusterRecord {
@@ -45,6 +79,7 @@ impl RecordKeeper {
             required_format,
             cluster_format,
             minority_may_serve: minority.map(|policy| policy == MinorityPolicy::Serve),
+            index_keys: self.saved_index_keys.borrow().clone(),
         }
     }
 
@@ -60,21 +95,43 @@ impl RecordKeeper {
                 .values()
                 .any(|node| node.store_id == message.store_id && node.state != NodeState::Removed)
         };
-        self.merge(message.filter(is_from_member).map(ClusterRecord::from_message).unwrap_or_default()).await
+        match message.filter(is_from_member) {
+            Some(message) => self.merge_message(message).await,
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) async fn merge_message(&self, message: &pb::ClusterRecord) -> Result<(), StoreError> {
+        self.merge_with_index_keys(ClusterRecord::from_message(message), &message.index_keys).await
     }
 
     pub(crate) async fn merge(&self, other: ClusterRecord) -> Result<(), StoreError> {
+        self.merge_with_index_keys(other, &[]).await
+    }
+
+    pub(crate) async fn merge_with_index_keys(
+        &self,
+        other: ClusterRecord,
+        other_keys: &[String],
+    ) -> Result<(), StoreError> {
         let guard = self.save_lock.clone().lock_owned().await;
         let before = self.get();
         let merged = before.merge(other);
-        if merged == before {
+        let mut keys = index_keys::merge(&self.saved_index_keys.borrow(), other_keys);
+        if keys.is_empty() && merged.required_format > PREVIOUS_DATA_FORMAT {
+            keys = index_keys::merge(&[], &self.inputs.index_keys);
+        }
+        if merged == before && keys == *self.saved_index_keys.borrow() {
             return Ok(());
         }
         let saved = self.saved.clone();
+        let saved_index_keys = self.saved_index_keys.clone();
         // The disk task keeps the lock and publishes, because it continues even if the caller is canceled.
         let save = move |store: &dyn Store| {
             let _guard = guard;
-            save_cluster_record(store, disk::encode_json(&merged)?, merged.required_format)?;
+            let stored = StoredRecord { record: merged, index_keys: keys };
+            save_cluster_record(store, disk::encode_json(&stored)?, merged.required_format)?;
+            saved_index_keys.send_replace(stored.index_keys);
             saved.send_replace(merged);
             if merged.cluster_format > before.cluster_format {
                 sojourn_base::info!("the cluster uses data format {}", merged.cluster_format);

@@ -1,4 +1,5 @@
-//! What each node stores about the whole cluster: its data format, and the default of `replication.minority`.
+//! What each node stores about the whole cluster: its data format, its index keys, and the default of
+//! `replication.minority`.
 //!
 //! The record is not in Raft, because the previous release must be able to read the Raft log. A new node receives it
 //! when it joins, and members merge their records whenever they exchange addresses. Its values only grow.
@@ -8,14 +9,18 @@
 //! in the new format therefore never reaches a disk that can be rolled back.
 
 mod finalize;
+mod index_keys;
 mod keeper;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use serde::{Deserialize, Serialize};
 use sojourn_proto::membership::v1 as pb;
 use sojourn_storage::internal::PREVIOUS_DATA_FORMAT;
 use sojourn_storage::store::keys::DISK_FORMAT_VERSION;
 
-pub use self::finalize::FinalizeError;
+pub use self::finalize::{AddIndexKeysError, FinalizeError};
 pub(crate) use self::keeper::RecordKeeper;
 
 /// What a node does when it cannot reach a majority of a region of three or more nodes.
@@ -37,6 +42,17 @@ impl MinorityPolicy {
             Self::Stop => "stop",
         }
     }
+}
+
+/// What a node's own files contribute to the record, and to the checks of joining nodes.
+#[derive(Clone, Default)]
+pub struct RecordInputs {
+    /// The policy that a new cluster records, instead of [`MinorityPolicy::Stop`].
+    pub minority: Option<MinorityPolicy>,
+    /// The index keys to record if the cluster has none.
+    pub index_keys: Vec<String>,
+    /// The revision of the cluster key file that the node uses. A new node must have at least the same.
+    pub key_file_revision: Arc<AtomicU64>,
 }
 
 /// One node's record. The default describes a cluster that an older release bootstrapped.

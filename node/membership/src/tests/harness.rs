@@ -257,7 +257,7 @@ impl TestNode {
         internal::start_membership_service(
             local,
             config,
-            self.minority,
+            internal::RecordInputs { minority: self.minority, ..Default::default() },
             store,
             test_environment(self.rng_seed),
             Arc::new(channels),

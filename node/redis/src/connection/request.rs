@@ -113,6 +113,7 @@ impl OwnedRequest {
     ) -> Result<Option<BlockCounts>, Wait> {
         let reply_start = output.len();
         let mut counts = BlockCounts::default();
+        batch.register_name(key, self.key_name());
         let guards = (batch, permit);
         let destination = (&mut *output, unacknowledged);
         match self {

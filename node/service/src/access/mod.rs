@@ -94,6 +94,15 @@ impl AccessControl {
         self.effective_rules().grants.clone()
     }
 
+    /// Unstable. Switches the audit log to the key of the active cluster key, and logs that the key files have changed.
+    #[doc(hidden)]
+    pub fn set_audit_key(&self, key: [u8; 32]) {
+        if let Some(audit) = &self.audit_log {
+            audit.set_key(key);
+        }
+        self.record_reload("keys");
+    }
+
     fn record_reload(&self, file: &str) {
         self.record_audit_entry(AuditEntry {
             method: file.to_owned(),

@@ -134,7 +134,7 @@ pub(super) fn is_torn_line(line: &[u8]) -> bool {
 /// The state of the audit log's hash chain: the number and keyed hash of the last line.
 #[derive(Clone)]
 pub(super) struct HashChain {
-    hash_key: [u8; 32],
+    pub(super) hash_key: [u8; 32],
     node_name: String,
     pub(super) last_line_number: u64,
     last_line_mac: String,

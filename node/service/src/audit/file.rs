@@ -51,6 +51,11 @@ impl AuditFileWriter {
         Ok(log)
     }
 
+    /// Sets the key that authenticates the following lines.
+    pub(super) fn set_key(&mut self, key: [u8; 32]) {
+        self.chain.hash_key = key;
+    }
+
     fn resume_chain(&mut self) -> io::Result<()> {
         self.reopen()?;
         let mut has_torn_lines = false;

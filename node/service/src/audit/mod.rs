@@ -2,7 +2,7 @@
 
 mod chain;
 mod file;
-mod verify;
+pub(crate) mod verify;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -39,6 +39,8 @@ pub struct AuditLog {
 
 #[derive(Default)]
 struct WriterState {
+    /// A rotated key that the writer has not switched to yet.
+    next_key: parking_lot::Mutex<Option<[u8; 32]>>,
     is_failing: AtomicBool,
     lost_line_count: AtomicU64,
     unlogged_denial_count: AtomicU64,
@@ -88,6 +90,11 @@ impl AuditLog {
         Ok(())
     }
 
+    /// Authenticates all entries that are recorded from now on with `key`.
+    pub(crate) fn set_key(&self, key: [u8; 32]) {
+        *self.writer_state.next_key.lock() = Some(key);
+    }
+
     /// Counts a denied request that gets no audit entry, because its client has exceeded the rate limit on
     /// logged denials. The next audit entry reports the count.
     pub fn count_unlogged_denial(&self) {
@@ -133,6 +140,9 @@ fn run_audit_log_writer(
         let lost = state.lost_line_count.swap(0, Ordering::Relaxed);
         if lost > 0 {
             entries.push(AuditEntry { at_ms: clock.wall_ms(), lost, ..AuditEntry::default() });
+        }
+        if let Some(key) = state.next_key.lock().take() {
+            file.set_key(key);
         }
         while let Err(error) = file.append(&entries) {
             if !state.is_failing.swap(true, Ordering::Relaxed) {

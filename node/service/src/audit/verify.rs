@@ -53,6 +53,15 @@ pub enum VerifyError {
 /// # Errors
 /// Fails if a file cannot be read, or if the log has been modified.
 pub fn verify(path: &Path, key: [u8; 32]) -> Result<VerifiedLog, VerifyError> {
+    verify_audit_log(path, &[key]).map(|(log, _)| log)
+}
+
+/// Like [`verify`], with the keys of all cluster keys, oldest first. Also returns the index of the last line's key.
+///
+/// # Errors
+/// Also fails if a line has an older key than the line before it. A leaked key therefore cannot change or follow a line
+/// with a newer one.
+pub fn verify_audit_log(path: &Path, keys: &[[u8; 32]]) -> Result<(VerifiedLog, usize), VerifyError> {
     // Check every index instead of stopping at the first missing one, so that deleting a file cannot hide the
     // older ones.
     let older_files = (1..AUDIT_FILE_COUNT_UPPER_BOUND)
@@ -62,15 +71,24 @@ pub fn verify(path: &Path, key: [u8; 32]) -> Result<VerifiedLog, VerifyError> {
     let paths: Vec<PathBuf> = older_files.chain([path.to_owned()]).collect();
     let summary =
         VerifiedLog { first: 0, last: 0, files: paths.len() as u32, torn: 0, is_first_line_verified: true };
-    let mut verifier = AuditLogVerifier { chain: HashChain::new(key, ""), summary, deferred_error: None };
+    let mut verifier = AuditLogVerifier {
+        chain: HashChain::new([0; 32], ""),
+        keys,
+        key_index: 0,
+        summary,
+        deferred_error: None,
+    };
     for path in &paths {
         verifier.verify_file(path)?;
     }
-    verifier.finish()
+    let key_index = verifier.key_index;
+    verifier.finish().map(|log| (log, key_index))
 }
 
-struct AuditLogVerifier {
+struct AuditLogVerifier<'a> {
     chain: HashChain,
+    keys: &'a [[u8; 32]],
+    key_index: usize,
     summary: VerifiedLog,
     /// An error that is held back until the audit log's format version is known. Version 1 allows some
     /// defects, such as an incomplete line, so the error is dropped if an authenticated line proves that the
@@ -78,7 +96,7 @@ struct AuditLogVerifier {
     deferred_error: Option<VerifyError>,
 }
 
-impl AuditLogVerifier {
+impl AuditLogVerifier<'_> {
     fn verify_file(&mut self, path: &Path) -> Result<(), VerifyError> {
         let unreadable = |error| VerifyError::Unreadable { path: path.display().to_string(), error };
         let mut file = BufReader::new(File::open(path).map_err(unreadable)?);
@@ -115,9 +133,7 @@ impl AuditLogVerifier {
         if is_first {
             self.summary.first = line.line_number;
         }
-        let is_authentic =
-            if is_first { self.chain.verify_first_line(&line) } else { self.chain.verify_next_line(&line) };
-        if is_authentic {
+        if self.advance_chain(&line, is_first) {
             let proves_format_1 = line.has_format_v1() || line.follows_format_v1_lines;
             return self.deferred_error.take().filter(|_| !proves_format_1).map_or(Ok(()), Err);
         }
@@ -129,6 +145,23 @@ impl AuditLogVerifier {
         self.summary.is_first_line_verified = false;
         self.deferred_error.get_or_insert_with(tamper_error);
         Ok(())
+    }
+
+    /// Returns whether the current key or a newer one authenticates `line`.
+    fn advance_chain(&mut self, line: &ParsedLine<'_>, is_first: bool) -> bool {
+        for (index, key) in self.keys.iter().enumerate().skip(self.key_index) {
+            let mut chain = self.chain.clone();
+            chain.hash_key = *key;
+            let is_authentic =
+                if is_first { chain.verify_first_line(line) } else { chain.verify_next_line(line) };
+            if is_authentic {
+                self.chain = chain;
+                self.key_index = index;
+                return true;
+            }
+        }
+        self.chain.resume_after_line(line);
+        false
     }
 
     fn finish(self) -> Result<VerifiedLog, VerifyError> {

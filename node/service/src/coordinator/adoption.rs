@@ -82,7 +82,7 @@ impl RequestCoordinator {
     }
 
     /// Stores the session unless a reachable replica has it, live or ended, and then reads it. `candidates` are the
-    /// session's possible keys while the ID key is being rotated, and `target` is the one for a new record.
+    /// session's possible keys, one per index secret, and `target` is the one for a new record.
     pub(crate) async fn adopt_session(
         &self,
         adoption: Adoption<'_>,

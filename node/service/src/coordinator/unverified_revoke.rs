@@ -68,8 +68,8 @@ impl RequestCoordinator {
     }
 
     /// Remembers the logout of a session that no replica had, and fails with `NOT_FOUND`. If a record has appeared,
-    /// returns it instead, so that the caller repeats the request. `candidates` are the session's possible keys while
-    /// the ID key is being rotated.
+    /// returns it instead, so that the caller repeats the request. `candidates` are the session's possible keys, one
+    /// per index secret.
     pub(crate) async fn revoke_unknown_session(
         &self,
         namespace: &str,

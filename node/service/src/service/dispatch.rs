@@ -128,7 +128,11 @@ impl SessionRequestService {
             }
         }
         let Some((id, target_session)) = new_session else {
-            return self.run_trying_each_id_hash_secret(route, operation, deadline).await;
+            let response = self.run_trying_each_id_hash_secret(route, operation, deadline).await;
+            if self.index_secrets.has_several() {
+                Box::pin(self.end_duplicates(namespace, session_id)).await;
+            }
+            return response;
         };
         let context = RequestContext { namespace, target_session, operation };
         match context.operation {
@@ -143,7 +147,7 @@ impl SessionRequestService {
     }
 
     /// Runs an operation on each record key that the session ID may hash to, until the session is found.
-    /// An ID has several possible keys after the secret that hashes session IDs has been rotated.
+    /// An ID has several possible keys if the cluster has several index secrets.
     async fn run_trying_each_id_hash_secret(
         &self,
         route: RoutedRequest<'_>,
@@ -198,7 +202,7 @@ impl SessionRequestService {
                 .await;
         };
         let first_id = ids::parse_session_id(id)?.id_at_creation;
-        let id_secret = self.session_id_hash_secrets.secret_for_key(&target_session.key, namespace, first_id);
+        let id_secret = &self.index_secrets.load().secret_for_key(&target_session.key, namespace, first_id);
         let rng = &self.coordinator.env.rng;
         let mut secret = ids::generate_secret_for_rotated_id(
             id_secret,

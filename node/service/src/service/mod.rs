@@ -21,6 +21,7 @@ mod format;
 pub mod forward;
 pub(crate) mod id_options;
 pub(crate) mod ids;
+mod index_secrets;
 pub mod keys;
 mod logins;
 mod metrics;
@@ -31,6 +32,7 @@ pub(crate) mod protobuf;
 mod record_counts;
 mod request;
 mod retries;
+mod rotating_keys;
 mod sessions;
 pub(crate) mod support;
 mod target;
@@ -53,13 +55,14 @@ pub use crate::access::methods::required_role;
 #[doc(hidden)]
 pub use crate::compat::service::*;
 
+use arc_swap::ArcSwap;
 use sojourn_base::security::SessionIdKeys;
 use sojourn_model::session::{Key, Partition};
 use sojourn_replication::Replication;
 
+use self::index_secrets::IndexSecrets;
 use self::keys::{RedisKeyService, RedisKeyServiceDependencies};
 use self::retries::RetryDetector;
-use self::target::IdHashSecrets;
 use self::tokens::ProviderStatuses;
 use crate::access::AccessControl;
 use crate::admission::watch_resources;
@@ -69,7 +72,9 @@ use crate::coordinator::RequestCoordinator;
 pub struct SessionRequestService {
     coordinator: Arc<RequestCoordinator>,
     replication: Arc<Replication>,
-    session_id_hash_secrets: IdHashSecrets,
+    index_secrets: IndexSecrets,
+    /// The secrets of all cluster keys, which authenticate exports. The first one is active.
+    export_secrets: ArcSwap<Vec<[u8; 32]>>,
     id_cipher: SessionIdCipher,
     redis_key_service: Arc<RedisKeyService>,
     oidc_providers: Arc<ProviderStatuses>,
@@ -91,20 +96,21 @@ impl SessionRequestService {
         coordinator.spawn_tombstone_tasks();
         let watch = watch_resources(coordinator.clone(), replication.clone());
         coordinator.env.spawn.spawn_worker_until("admission.resources", &coordinator.shutdown_token, watch);
-        let session_id_hash_secrets = IdHashSecrets::new(id_keys.session_id_hash_secrets());
+        let index_secrets = IndexSecrets::new(id_keys.session_id_hash_secrets());
         let id_cipher = SessionIdCipher::new(key_secret, coordinator.env.rng.clone());
         let redis_key_service = RedisKeyService::new(RedisKeyServiceDependencies {
             coordinator: coordinator.clone(),
             replication: replication.clone(),
             access_control,
             id_cipher: id_cipher.clone(),
-            session_id_hash_secrets: session_id_hash_secrets.clone(),
+            index_secrets: index_secrets.clone(),
         });
         let retry_detector = Arc::new(RetryDetector::new(coordinator.clone(), replication.clone()));
         Self {
             coordinator,
             replication,
-            session_id_hash_secrets,
+            index_secrets,
+            export_secrets: ArcSwap::from_pointee(vec![*key_secret]),
             id_cipher,
             redis_key_service,
             oidc_providers: Arc::default(),

@@ -1,108 +1,163 @@
 //! Maps a session ID to the key of its record.
 //!
-//! The secret that hashes session IDs can be rotated, and a session keeps the key that it was created with.
-//! While there are several secrets, the record is therefore searched for under each secret's key. All of
-//! these keys map to the same partition.
+//! If the cluster has several index secrets, the record is searched for under each secret's key. See `index_secrets`.
 
+use bytes::Bytes;
 use sojourn_base::status::Failure;
-use sojourn_model::session::{Key, SessionIdSecretHash};
+use sojourn_model::session::{Key, SessionIdSecretHash, SessionView};
 use sojourn_model::step::SessionCommandError;
 use sojourn_storage::engine::EngineError;
 
 use super::ids::{self, ParsedSessionId};
+use super::index_secrets::Precedence;
 use super::{RequestPermit, SessionRequestService};
 use crate::coordinator::{RequestedSession, check_namespace};
 
-/// The secrets with which [`Key::derive`] hashes session IDs.
-#[derive(Clone)]
-pub(super) struct IdHashSecrets {
-    /// The secret that hashes the IDs of new sessions.
-    pub(super) current_secret: [u8; 32],
-    /// The secrets that are used only to find existing sessions, such as the previous secret after a key
-    /// rotation.
-    pub(super) alternate_secrets: Vec<[u8; 32]>,
+/// What this node stores under the possible keys of one ID.
+#[derive(Default)]
+struct Candidates {
+    /// The records, starting with the one that is the session.
+    stored: Vec<(RequestedSession, Bytes)>,
+    /// The keys whose records the disk has lost. They still count, because other replicas have them.
+    lost: Vec<RequestedSession>,
+    absent: Vec<RequestedSession>,
 }
 
-impl IdHashSecrets {
-    pub(super) fn new((current_secret, alternate_secrets): ([u8; 32], Vec<[u8; 32]>)) -> Self {
-        Self { current_secret, alternate_secrets }
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = &[u8; 32]> {
-        std::iter::once(&self.current_secret).chain(&self.alternate_secrets)
-    }
-
-    /// Returns the secret from which `key` was derived, or the current secret if none matches.
-    pub(super) fn secret_for_key(&self, key: &Key, namespace: &str, original_id: &str) -> &[u8; 32] {
-        self.iter()
-            .find(|secret| Key::derive(secret, namespace, original_id) == *key)
-            .unwrap_or(&self.current_secret)
+impl Candidates {
+    /// Returns all keys, with the most likely first.
+    fn into_keys(self) -> impl Iterator<Item = RequestedSession> {
+        self.stored.into_iter().map(|(target, _)| target).chain(self.lost).chain(self.absent)
     }
 }
 
 impl SessionRequestService {
     /// Validates a namespace and a session ID, and hashes them to find the session's key and partition.
     ///
-    /// While the hash secret is being rotated, each secret gives a different key. This returns the first key
-    /// whose record is in memory, or else the current secret's key. [`Self::locate_session_checking_disk`]
-    /// also searches the disk.
+    /// Of several possible keys, this considers only the records in memory, and otherwise returns the current secret's
+    /// key. [`Self::locate_session_checking_disk`] also searches the disk.
     pub(super) fn locate_session(&self, namespace: &str, id: &str) -> Result<RequestedSession, Failure> {
         check_namespace(namespace)?;
         let id = ids::parse_session_id(id)?;
-        let current =
-            self.hash_session_id_with_secret(&self.session_id_hash_secrets.current_secret, namespace, id);
-        if self.session_id_hash_secrets.alternate_secrets.is_empty() || self.is_record_in_memory(&current) {
+        let secrets = self.index_secrets.load();
+        let current = self.hash_session_id_with_secret(&secrets.current, namespace, id);
+        if secrets.others.is_empty() {
             return Ok(current);
         }
-        let mut others = self
-            .session_id_hash_secrets
-            .alternate_secrets
-            .iter()
-            .map(|secret| self.hash_session_id_with_secret(secret, namespace, id));
-        Ok(others.find(|other| self.is_record_in_memory(other)).unwrap_or(current))
+        let targets = secrets.iter().map(|secret| self.hash_session_id_with_secret(secret, namespace, id));
+        let in_memory = targets.filter_map(|target| {
+            let record = self.coordinator.engine.try_read_record_from_cache(target.key)??;
+            Some((self.precedence(target, &record), target))
+        });
+        Ok(in_memory.max_by_key(|(precedence, _)| *precedence).map_or(current, |(_, target)| target))
     }
 
     /// Maps a session ID to its key and partition if the request can be served on this node without waiting.
-    /// Returns `None` if the ID is invalid, if this node cannot serve the session now, or if a disk read is
-    /// needed to find out which of several secrets hashed the ID.
+    /// Returns `None` if the ID is invalid, if this node cannot serve the session now, or unless memory shows that
+    /// exactly one of several possible keys has a record.
     pub(super) fn try_locate_session_without_waiting(
         &self,
         namespace: &str,
         id: &str,
     ) -> Option<RequestedSession> {
         let target = self.locate_session(namespace, id).ok()?;
-        let is_secret_known =
-            self.session_id_hash_secrets.alternate_secrets.is_empty() || self.is_record_in_memory(&target);
-        let is_served = self.coordinator.router.serves_partition(target.partition)
-            && self.coordinator.engine.is_caught_up();
-        (is_secret_known && is_served).then_some(target)
+        let engine = &self.coordinator.engine;
+        if self.index_secrets.has_several() {
+            for candidate in self.hash_session_id_with_each_secret(namespace, id).ok()? {
+                if engine.try_read_record_from_cache(candidate.key)?.is_some() != (candidate == target) {
+                    return None;
+                }
+            }
+        }
+        (self.coordinator.router.serves_partition(target.partition) && engine.is_caught_up())
+            .then_some(target)
     }
 
-    /// Maps a session ID to its storage key and partition. The key is a keyed hash of the ID. If several hash
-    /// secrets are configured, this method may read the disk to find out which of the possible keys has a
-    /// record.
+    /// Maps a session ID to its key and partition. If it has several possible keys, this may read the disk.
     pub(super) async fn locate_session_checking_disk(
         &self,
         namespace: &str,
         id: &str,
     ) -> Result<RequestedSession, Failure> {
-        let found = self.locate_session(namespace, id)?;
-        if self.session_id_hash_secrets.alternate_secrets.is_empty() || self.is_record_in_memory(&found) {
-            return Ok(found);
+        if !self.index_secrets.has_several() {
+            return self.locate_session(namespace, id);
         }
+        Box::pin(self.read_candidates(namespace, id)).await?.into_keys().next().ok_or_else(Failure::not_found)
+    }
+
+    /// Maps the ID of a new session to its key and partition, using the current secret.
+    pub(super) fn key_and_partition_for_new_session(
+        &self,
+        namespace: &str,
+        id_at_creation: &str,
+    ) -> RequestedSession {
+        let id = ParsedSessionId { id_at_creation, rotation_secret: None };
+        self.hash_session_id_with_secret(&self.index_secrets.load().current, namespace, id)
+    }
+
+    /// Returns the keys under which a request looks for the session, in order. It never falls back to a duplicate.
+    pub(super) async fn list_storage_keys_to_try(
+        &self,
+        namespace: &str,
+        id: &str,
+    ) -> Result<Vec<RequestedSession>, Failure> {
+        if !self.index_secrets.has_several() {
+            return Ok(vec![self.locate_session(namespace, id)?]);
+        }
+        let mut candidates = Box::pin(self.read_candidates(namespace, id)).await?;
+        candidates.stored.truncate(1);
+        let is_tombstone = |record: &Bytes| {
+            SessionView::open(record, &self.coordinator.decode_limits)
+                .is_ok_and(|it| it.revocation().is_some())
+        };
+        let count =
+            if candidates.stored.iter().any(|(_, record)| is_tombstone(record)) { 1 } else { usize::MAX };
+        Ok(candidates.into_keys().take(count).collect())
+    }
+
+    /// Returns the storage keys that the session with this ID may have, in the namespace that `permit`
+    /// authorizes.
+    ///
+    /// A key is a keyed hash of the ID, and each of the cluster's secrets gives one candidate. A key that has a record
+    /// on this node comes first.
+    pub async fn list_possible_storage_keys_for_id(
+        &self,
+        permit: &RequestPermit<'_>,
+        id: &str,
+    ) -> Result<Vec<RequestedSession>, Failure> {
+        if !self.index_secrets.has_several() {
+            return Ok(vec![self.locate_session(permit.namespace(), id)?]);
+        }
+        Ok(Box::pin(self.read_candidates(permit.namespace(), id)).await?.into_keys().collect())
+    }
+
+    /// Ends the duplicates of a session that has ended.
+    pub(super) async fn end_duplicates(&self, namespace: &str, id: &str) {
+        if let Ok(candidates) = self.read_candidates(namespace, id).await
+            && let [(_, chosen), duplicates @ ..] = &candidates.stored[..]
+        {
+            let duplicates: Vec<_> = duplicates.iter().map(|(target, record)| (target.key, record)).collect();
+            self.coordinator.end_duplicates(chosen, duplicates.into_iter()).await;
+        }
+    }
+
+    async fn read_candidates(&self, namespace: &str, id: &str) -> Result<Candidates, Failure> {
+        let mut candidates = Candidates::default();
         for target in self.hash_session_id_with_each_secret(namespace, id)? {
             match self.coordinator.engine.read(target.key).await {
-                Ok(None) => {}
-                // A record that the disk has lost still counts, because other replicas have it.
-                Ok(Some(_)) | Err(EngineError::Refused(SessionCommandError::Partial)) => return Ok(target),
+                Ok(Some(record)) => candidates.stored.push((target, record.state)),
+                Ok(None) => candidates.absent.push(target),
+                Err(EngineError::Refused(SessionCommandError::Partial)) => candidates.lost.push(target),
                 Err(error) => return Err(error.into()),
             }
         }
-        Ok(found)
+        candidates.stored.sort_by_key(|(target, record)| std::cmp::Reverse(self.precedence(*target, record)));
+        Ok(candidates)
     }
 
-    /// Hashes a session ID with each configured secret, and returns the resulting session keys and
-    /// partitions.
+    fn precedence(&self, target: RequestedSession, record: &Bytes) -> Option<Precedence> {
+        Precedence::of(target.key, record, &self.coordinator.decode_limits)
+    }
+
     fn hash_session_id_with_each_secret(
         &self,
         namespace: &str,
@@ -110,66 +165,8 @@ impl SessionRequestService {
     ) -> Result<Vec<RequestedSession>, Failure> {
         check_namespace(namespace)?;
         let id = ids::parse_session_id(id)?;
-        Ok(self
-            .session_id_hash_secrets
-            .iter()
-            .map(|secret| self.hash_session_id_with_secret(secret, namespace, id))
-            .collect())
-    }
-
-    /// Maps the ID of a new session to its key and partition, using the current hash secret.
-    pub(super) fn key_and_partition_for_new_session(
-        &self,
-        namespace: &str,
-        id_at_creation: &str,
-    ) -> RequestedSession {
-        self.hash_session_id_with_secret(
-            &self.session_id_hash_secrets.current_secret,
-            namespace,
-            ParsedSessionId { id_at_creation, rotation_secret: None },
-        )
-    }
-
-    /// Returns the storage keys that the session with this ID may have, with the most likely first.
-    ///
-    /// A key is a keyed hash of the ID. The hash secret can be rotated, so each configured secret gives one
-    /// candidate. If the current secret's key has a record in memory, only that key is returned.
-    pub(super) async fn list_storage_keys_to_try(
-        &self,
-        namespace: &str,
-        id: &str,
-    ) -> Result<Vec<RequestedSession>, Failure> {
-        let target = self.locate_session(namespace, id)?;
-        if self.session_id_hash_secrets.alternate_secrets.is_empty() || self.is_record_in_memory(&target) {
-            return Ok(vec![target]);
-        }
-        self.list_possible_session_locations(namespace, id).await
-    }
-
-    /// Returns the storage keys that the session with this ID may have, in the namespace that `permit`
-    /// authorizes.
-    ///
-    /// A key is a keyed hash of the ID. The hash secret can be rotated, so each configured secret gives one
-    /// candidate. A key that has a record on this node comes first.
-    pub async fn list_possible_storage_keys_for_id(
-        &self,
-        permit: &RequestPermit<'_>,
-        id: &str,
-    ) -> Result<Vec<RequestedSession>, Failure> {
-        self.list_possible_session_locations(permit.namespace(), id).await
-    }
-
-    async fn list_possible_session_locations(
-        &self,
-        namespace: &str,
-        id: &str,
-    ) -> Result<Vec<RequestedSession>, Failure> {
-        let stored = self.locate_session_checking_disk(namespace, id).await?;
-        let others = self
-            .hash_session_id_with_each_secret(namespace, id)?
-            .into_iter()
-            .filter(|other| *other != stored);
-        Ok(std::iter::once(stored).chain(others).collect())
+        let secrets = self.index_secrets.load();
+        Ok(secrets.iter().map(|secret| self.hash_session_id_with_secret(secret, namespace, id)).collect())
     }
 
     fn hash_session_id_with_secret(
@@ -183,9 +180,5 @@ impl SessionRequestService {
             |shown| SessionIdSecretHash::derive(secret, namespace, id.id_at_creation, &shown);
         let shown = id.rotation_secret.map_or(SessionIdSecretHash::FOR_UNROTATED_ID, hash_rotation_secret);
         RequestedSession { key, partition: key.partition(self.coordinator.partition_count), shown }
-    }
-
-    fn is_record_in_memory(&self, target: &RequestedSession) -> bool {
-        matches!(self.coordinator.engine.try_read_record_from_cache(target.key), Some(Some(_)))
     }
 }

@@ -2,7 +2,7 @@
 //! implementations.
 
 mod config;
-mod encryption;
+pub(crate) mod encryption;
 mod error;
 pub(crate) mod faulty_disk;
 mod files;
@@ -16,6 +16,8 @@ pub(crate) mod space;
 
 #[cfg(test)]
 mod contract;
+
+use sojourn_base::env::SharedRng;
 
 pub use config::StoreConfig;
 pub(crate) use encryption::ENCRYPTION_OVERHEAD_BYTES;
@@ -220,5 +222,11 @@ pub trait Store: Send + Sync + 'static {
     #[doc(hidden)]
     fn corrupt_database_count(&self) -> Result<u64, StoreError> {
         Ok(0)
+    }
+
+    /// Unstable. Durably switches an encrypted store to `keys`. Calls must not overlap.
+    #[doc(hidden)]
+    fn rotate_keys(&self, _keys: &encryption::StoreKeys, _rng: &SharedRng) -> Result<(), StoreError> {
+        Ok(())
     }
 }

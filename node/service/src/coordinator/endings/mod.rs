@@ -3,6 +3,7 @@
 //! sessions that nobody reads.
 
 mod background;
+mod duplicates;
 mod renamed_keys;
 mod rules;
 mod scan_progress;

@@ -34,7 +34,7 @@ impl AccessRuleService {
         }
         // Strings, numbers and lists always serialize.
         let json = serde_json::to_vec(&Snapshot { exported_at_ms, entries }).unwrap_or_default();
-        let tag = blake3::keyed_hash(&self.snapshot_mac_key, &json);
+        let tag = compute_tag(&self.service.export_secrets.load()[0], &json);
         Ok(pb::AccessRulesSnapshot { data: [tag.as_bytes(), &json[..]].concat().into() })
     }
 
@@ -73,14 +73,20 @@ impl AccessRuleService {
 
     fn verify_snapshot(&self, data: &[u8]) -> Result<Snapshot, Failure> {
         // `blake3::Hash` compares in constant time.
+        let secrets = self.service.export_secrets.load();
         let verified = data
             .split_first_chunk::<32>()
-            .filter(|(tag, json)| blake3::keyed_hash(&self.snapshot_mac_key, json) == **tag);
+            .filter(|(tag, json)| secrets.iter().any(|secret| compute_tag(secret, json) == **tag));
         let Some((_, json)) = verified else {
-            let message = "the access rules were exported from a cluster with a different cluster key";
+            let message =
+                "the access rules were exported from a cluster with a different or newer cluster key";
             return Err(Failure::new(Reason::ForeignClusterKey, message));
         };
         serde_json::from_slice(json)
             .map_err(|_| Failure::invalid_field("data", "from this release or an older one"))
     }
+}
+
+fn compute_tag(secret: &[u8; 32], json: &[u8]) -> blake3::Hash {
+    blake3::keyed_hash(&blake3::derive_key("sojourn 2026-12 access rules snapshot v1", secret), json)
 }

@@ -35,7 +35,6 @@ pub struct AccessRuleService {
     access_control: Arc<AccessControl>,
     rules_key: Key,
     last_use_key: Key,
-    snapshot_mac_key: [u8; 32],
     /// Serializes this node's changes, so that each replaces the previous one and the limits are exact.
     change_lock: Mutex<()>,
 }
@@ -59,7 +58,6 @@ impl AccessRuleService {
             access_control,
             rules_key,
             last_use_key,
-            snapshot_mac_key: blake3::derive_key("sojourn 2026-12 access rules snapshot v1", key_secret),
             change_lock: Mutex::default(),
         });
         let spawn = &coordinator.env.spawn;

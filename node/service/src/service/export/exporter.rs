@@ -28,7 +28,8 @@ const RECORDS_PER_SCAN_BATCH: usize = 64;
 /// next chunk.
 pub(super) struct PartitionExporter {
     service: Arc<SessionRequestService>,
-    record_authenticator: Arc<RecordAuthenticator>,
+    record_authenticator: RecordAuthenticator,
+    export_keys: Option<pb::ExportKeys>,
     cluster_instance_id: [u8; 16],
     namespace: String,
     partition: Partition,
@@ -60,7 +61,7 @@ pub(super) fn decode_resume_key(key: &[u8]) -> Result<Option<Key>, Failure> {
 impl PartitionExporter {
     pub(super) fn new(
         service: Arc<SessionRequestService>,
-        record_authenticator: Arc<RecordAuthenticator>,
+        (record_authenticator, export_keys): (RecordAuthenticator, Option<pb::ExportKeys>),
         cluster_instance_id: [u8; 16],
         request: pb::ExportRequest,
         permit: OwnedSemaphorePermit,
@@ -73,6 +74,7 @@ impl PartitionExporter {
         Ok(Self {
             service,
             record_authenticator,
+            export_keys,
             cluster_instance_id,
             namespace,
             partition,
@@ -91,6 +93,7 @@ impl PartitionExporter {
         let mut chunk = pb::ExportChunk {
             lineage: Bytes::copy_from_slice(&self.cluster_instance_id),
             fingerprint: Bytes::copy_from_slice(&self.record_authenticator.cluster_key_fingerprint),
+            keys: self.export_keys.clone(),
             ..pb::ExportChunk::default()
         };
         let mut bytes = 0;

@@ -45,11 +45,6 @@ impl SessionRequestService {
             let failure = Failure::new(Reason::LimitExceeded, message).with_metadata("field", "records");
             return Err(failure.with_metadata("limit", limit).with_metadata("actual", actual));
         }
-        if request.fingerprint[..] != authenticator.cluster_key_fingerprint {
-            let message = "the records were exported from a cluster with a different cluster key, so this \
-                cluster could not look them up by session ID";
-            return Err(Failure::new(Reason::ForeignClusterKey, message));
-        }
         self.coordinator.growth.check(|| Some(Growth::Update))?;
         let lineage = <[u8; 16]>::try_from(&request.lineage[..]);
         let exporting_cluster =
@@ -279,10 +274,7 @@ impl SessionRequestService {
     ) -> Option<(Key, Session)> {
         let key = Key(<[u8; 16]>::try_from(&record.key[..]).ok()?);
         let tag = <[u8; 32]>::try_from(&record.tag[..]).ok()?;
-        // `blake3::Hash` compares in constant time, so this does not leak the expected tag.
-        if authenticator.compute_authentication_tag(&instance_ids.exporting_cluster, &key, &record.state)
-            != tag
-        {
+        if !authenticator.verify(&instance_ids.exporting_cluster, &key, &record.state, tag) {
             return None;
         }
         let session = Session::decode(&record.state, &self.coordinator.decode_limits).ok()?;

@@ -2,6 +2,7 @@
 
 mod exporter;
 mod importer;
+mod keys;
 mod tag;
 mod tombstone;
 
@@ -11,12 +12,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
 use sojourn_base::status::{Failure, Reason};
+use sojourn_membership::MembershipHandle;
 use sojourn_model::internal::last_backup::BackupCoverage;
 use sojourn_proto::export::v1 as pb;
 use tokio::sync::Semaphore;
 
 use self::exporter::PartitionExporter;
-use self::tag::RecordAuthenticator;
 use super::permit::end_stream_when_grant_removed;
 use super::{RequestPermit, SessionRequestService};
 use crate::access::Role;
@@ -30,17 +31,23 @@ const CONCURRENT_EXPORTS_AND_IMPORTS_MAX: usize = 8;
 /// Exports and imports records, and limits how many of those requests run concurrently.
 pub struct RecordExportService {
     service: Arc<SessionRequestService>,
-    record_authenticator: Arc<RecordAuthenticator>,
+    membership: MembershipHandle,
+    first_key_secret: [u8; 32],
     concurrency_limiter: Arc<Semaphore>,
 }
 
 impl RecordExportService {
-    /// Creates the service. `key_secret` is derived from the cluster key, and authenticates the records.
+    /// Creates the service. `key_secret` is derived from the first cluster key.
     #[must_use]
-    pub fn new(service: Arc<SessionRequestService>, key_secret: &[u8; 32]) -> Self {
+    pub fn new(
+        service: Arc<SessionRequestService>,
+        membership: MembershipHandle,
+        key_secret: &[u8; 32],
+    ) -> Self {
         Self {
             service,
-            record_authenticator: Arc::new(RecordAuthenticator::new(key_secret)),
+            membership,
+            first_key_secret: *key_secret,
             concurrency_limiter: Arc::new(Semaphore::new(CONCURRENT_EXPORTS_AND_IMPORTS_MAX)),
         }
     }
@@ -143,7 +150,7 @@ impl RecordExportService {
         let slot = self.acquire_concurrency_permit()?;
         PartitionExporter::new(
             self.service.clone(),
-            self.record_authenticator.clone(),
+            self.keys_for_export(),
             self.service.local_cluster_instance_id()?,
             request,
             slot,
@@ -175,13 +182,9 @@ impl RecordExportService {
         deadline: Deadline,
     ) -> Result<pb::ImportResponse, Failure> {
         let _slot = self.acquire_concurrency_permit()?;
+        let authenticator = self.keys_for_import(&request).await?;
         self.service
-            .import_records(
-                &self.record_authenticator,
-                self.service.local_cluster_instance_id()?,
-                request,
-                deadline,
-            )
+            .import_records(&authenticator, self.service.local_cluster_instance_id()?, request, deadline)
             .await
     }
 }

@@ -1,5 +1,7 @@
 //! Authentication tags, which prove that an imported record was exported by a node with the same cluster key.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use sojourn_membership::Membership;
 use sojourn_model::session::{Key, ReplicaId};
 
@@ -18,26 +20,33 @@ pub(super) fn cluster_instance_id(membership: &Membership) -> Option<[u8; 16]> {
     Some(truncate_to_16_bytes(hasher.finalize().as_bytes()))
 }
 
-/// Computes the authentication tags of exported records, with a secret that is derived from the cluster key.
+/// Computes and checks the authentication tags of one export or import, with secrets that are derived from the cluster keys.
 pub(super) struct RecordAuthenticator {
-    mac_key: [u8; 32],
-    /// A fingerprint of the cluster key. An import compares it with the export's fingerprint, and rejects
+    /// The active key comes first.
+    mac_keys: Vec<[u8; 32]>,
+    /// The index of the key that verified the last record, and probably verifies the next one.
+    last_match: AtomicUsize,
+    /// A fingerprint of the first cluster key. An import compares it with the export's fingerprint, and rejects
     /// records from a cluster that has a different key.
     pub(super) cluster_key_fingerprint: [u8; 16],
 }
 
 impl RecordAuthenticator {
-    pub(super) fn new(key_secret: &[u8; 32]) -> Self {
+    /// `secrets` belong to all cluster keys, starting with the active one.
+    pub(super) fn new(first_secret: &[u8; 32], secrets: &[[u8; 32]]) -> Self {
         Self {
-            mac_key: blake3::derive_key(MAC_KEY_KDF_CONTEXT, key_secret),
-            cluster_key_fingerprint: truncate_to_16_bytes(&blake3::derive_key(
-                FINGERPRINT_KDF_CONTEXT,
-                key_secret,
-            )),
+            mac_keys: secrets.iter().map(|secret| blake3::derive_key(MAC_KEY_KDF_CONTEXT, secret)).collect(),
+            last_match: AtomicUsize::new(0),
+            cluster_key_fingerprint: fingerprint(first_secret),
         }
     }
 
-    /// Computes the message authentication code (MAC) of an exported record. Forging it requires the cluster
+    /// Returns the fingerprints of the keys that authenticate records, starting with the active one.
+    pub(super) fn key_fingerprints(&self) -> impl Iterator<Item = [u8; 16]> {
+        self.mac_keys.iter().map(fingerprint)
+    }
+
+    /// Computes the message authentication code (MAC) of an exported record. Forging it requires a cluster
     /// key, so a client cannot import records that it has fabricated or altered.
     pub(super) fn compute_authentication_tag(
         &self,
@@ -45,10 +54,40 @@ impl RecordAuthenticator {
         key: &Key,
         state: &[u8],
     ) -> blake3::Hash {
-        let mut hasher = blake3::Hasher::new_keyed(&self.mac_key);
+        self.compute_tag_with(0, cluster_instance_id, key, state)
+    }
+
+    /// Returns whether any of the keys has produced `tag`.
+    pub(super) fn verify(
+        &self,
+        cluster_instance_id: &[u8; 16],
+        key: &Key,
+        state: &[u8],
+        tag: [u8; 32],
+    ) -> bool {
+        let mut indexes =
+            std::iter::once(self.last_match.load(Ordering::Relaxed)).chain(0..self.mac_keys.len());
+        // `blake3::Hash` compares in constant time, so this does not leak the expected tag.
+        let found =
+            indexes.find(|index| self.compute_tag_with(*index, cluster_instance_id, key, state) == tag);
+        found.inspect(|index| self.last_match.store(*index, Ordering::Relaxed)).is_some()
+    }
+
+    fn compute_tag_with(
+        &self,
+        index: usize,
+        cluster_instance_id: &[u8; 16],
+        key: &Key,
+        state: &[u8],
+    ) -> blake3::Hash {
+        let mut hasher = blake3::Hasher::new_keyed(&self.mac_keys[index]);
         hasher.update(cluster_instance_id).update(&key.0).update(state);
         hasher.finalize()
     }
+}
+
+fn fingerprint(secret: &[u8; 32]) -> [u8; 16] {
+    truncate_to_16_bytes(&blake3::derive_key(FINGERPRINT_KDF_CONTEXT, secret))
 }
 
 fn truncate_to_16_bytes(hash: &[u8; 32]) -> [u8; 16] {
@@ -63,13 +102,16 @@ mod tests {
 
     #[test]
     fn tag_depends_on_lineage_key_state_and_secret() {
-        let authenticator = RecordAuthenticator::new(&[1; 32]);
+        let authenticator = RecordAuthenticator::new(&[1; 32], &[[1; 32]]);
         let tag = authenticator.compute_authentication_tag(&[2; 16], &Key([3; 16]), b"state");
         assert_ne!(tag, authenticator.compute_authentication_tag(&[9; 16], &Key([3; 16]), b"state"));
         assert_ne!(tag, authenticator.compute_authentication_tag(&[2; 16], &Key([9; 16]), b"state"));
         assert_ne!(tag, authenticator.compute_authentication_tag(&[2; 16], &Key([3; 16]), b"other"));
-        let other = RecordAuthenticator::new(&[9; 32]);
+        let other = RecordAuthenticator::new(&[9; 32], &[[9; 32]]);
         assert_ne!(tag, other.compute_authentication_tag(&[2; 16], &Key([3; 16]), b"state"));
         assert_ne!(authenticator.cluster_key_fingerprint, other.cluster_key_fingerprint);
+        let rotated = RecordAuthenticator::new(&[1; 32], &[[9; 32], [1; 32]]);
+        assert!(rotated.verify(&[2; 16], &Key([3; 16]), b"state", tag.into()));
+        assert!(!other.verify(&[2; 16], &Key([3; 16]), b"state", tag.into()));
     }
 }

@@ -1,6 +1,9 @@
 //! Encrypts the session IDs in messages between nodes. TLS already protects the connection, but this keeps
 //! IDs secret even from someone who obtains the decrypted traffic.
 
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -17,13 +20,21 @@ const SALT_BYTES: usize = 24;
 /// them. An encrypted ID starts with [`ROTATED_ID_SEPARATOR`], which a plaintext ID never does.
 #[derive(Clone)]
 pub struct SessionIdCipher {
-    root_key: [u8; 32],
+    /// The first key encrypts. During a rotation, other nodes may use the second.
+    root_keys: Arc<ArcSwap<Vec<[u8; 32]>>>,
     rng: SharedRng,
 }
 
 impl SessionIdCipher {
     pub(crate) fn new(key_secret: &[u8; 32], rng: SharedRng) -> Self {
-        Self { root_key: blake3::derive_key(KEY_DERIVATION_CONTEXT, key_secret), rng }
+        let cipher = Self { root_keys: Arc::default(), rng };
+        cipher.replace_keys(std::iter::once(*key_secret));
+        cipher
+    }
+
+    pub(crate) fn replace_keys(&self, secrets: impl Iterator<Item = [u8; 32]>) {
+        self.root_keys
+            .store(Arc::new(secrets.map(|it| blake3::derive_key(KEY_DERIVATION_CONTEXT, &it)).collect()));
     }
 
     /// Encrypts the session IDs in a request, in place.
@@ -62,7 +73,7 @@ impl SessionIdCipher {
         let mut encrypted = Vec::with_capacity(SALT_BYTES + plain.len() + AES_256_GCM.tag_len());
         encrypted.extend_from_slice(&salt);
         encrypted.extend_from_slice(plain);
-        let key = self.derive_single_use_key(&salt)?;
+        let key = derive_single_use_key(self.root_keys.load().first()?, &salt)?;
         let tag =
             key.seal_in_place_separate_tag(fixed_nonce(), Aad::empty(), &mut encrypted[SALT_BYTES..]).ok()?;
         encrypted.extend_from_slice(tag.as_ref());
@@ -71,11 +82,13 @@ impl SessionIdCipher {
 
     pub(crate) fn decrypt(&self, encrypted: &[u8]) -> Option<Vec<u8>> {
         let (salt, text) = encrypted.split_first_chunk::<SALT_BYTES>()?;
-        let mut text = text.to_vec();
-        let key = self.derive_single_use_key(salt)?;
-        let plain_len = key.open_in_place(fixed_nonce(), Aad::empty(), &mut text).ok()?.len();
-        text.truncate(plain_len);
-        Some(text)
+        self.root_keys.load().iter().find_map(|root_key| {
+            let mut text = text.to_vec();
+            let key = derive_single_use_key(root_key, salt)?;
+            let plain_len = key.open_in_place(fixed_nonce(), Aad::empty(), &mut text).ok()?.len();
+            text.truncate(plain_len);
+            Some(text)
+        })
     }
 
     fn decrypt_id(&self, id: &mut String) {
@@ -87,12 +100,12 @@ impl SessionIdCipher {
             *id = plain;
         }
     }
+}
 
-    /// Derives a single-use key from a random salt. Each key encrypts only one ID, so a fixed nonce is safe.
-    fn derive_single_use_key(&self, salt: &[u8; SALT_BYTES]) -> Option<LessSafeKey> {
-        let key = blake3::keyed_hash(&self.root_key, salt);
-        Some(LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key.as_bytes()).ok()?))
-    }
+/// Derives a single-use key from a random salt. Each key encrypts only one ID, so a fixed nonce is safe.
+fn derive_single_use_key(root_key: &[u8; 32], salt: &[u8; SALT_BYTES]) -> Option<LessSafeKey> {
+    let key = blake3::keyed_hash(root_key, salt);
+    Some(LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key.as_bytes()).ok()?))
 }
 
 fn fixed_nonce() -> Nonce {

@@ -29,7 +29,7 @@ impl RedisKeyService {
         let key = self.record_key(namespace, name);
         let engine = &self.coordinator.engine;
         matches!(engine.try_read_record_from_cache(key), Some(None))
-            && self.session_id_hash_secrets.alternate_secrets.is_empty()
+            && (!self.index_secrets.has_several() || self.has_no_other_record(namespace, name, key))
             && matches!(
                 self.coordinator.locate_partition(engine.partition_for_key(&key)),
                 PartitionLocation::Here

@@ -4,10 +4,11 @@
 //! batch arrived before that moment and gets its response after it. Records, including principal records, are
 //! read for each request.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::RwLockReadGuard;
+use parking_lot::{Mutex, RwLockReadGuard};
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::{RedisKeyAction, RedisKeyWrite};
@@ -82,6 +83,9 @@ pub struct RedisFastPathContext<'k> {
     /// The number of requests that succeeded without anything to wait for.
     read_count: u32,
     pub(super) lazy_refresh_count: u32,
+    /// The keys whose names have no record under another index secret. Only they take the fast path. `None` if the
+    /// cluster has one secret.
+    unambiguous_keys: Option<Mutex<BTreeSet<Key>>>,
 }
 
 impl RedisKeyService {
@@ -108,6 +112,7 @@ impl RedisKeyService {
             in_flight_slot: None,
             read_count: 0,
             lazy_refresh_count: 0,
+            unambiguous_keys: self.index_secrets.has_several().then(Mutex::default),
         })
     }
 }
@@ -119,7 +124,19 @@ impl RedisFastPathContext<'_> {
     pub fn derive_key_and_prefetch(&self, name: &[u8]) -> Key {
         let key = self.service.record_key(self.context.namespace, name);
         self.service.coordinator.engine.warm_cpu_cache_for_partition_lock(&key);
+        self.register_name(key, name);
         key
+    }
+
+    /// Unstable. Must precede an attempt on a key that is not from [`Self::derive_key_and_prefetch`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn register_name(&self, key: Key, name: &[u8]) {
+        if let Some(keys) = &self.unambiguous_keys
+            && self.service.has_no_other_record(self.context.namespace, name, key)
+        {
+            keys.lock().insert(key);
+        }
     }
 
     /// Prefetches the records of upcoming requests into the CPU cache. Each item is a key, and whether the
@@ -336,13 +353,13 @@ impl RedisFastPathContext<'_> {
         if self.service.replication.staged_keys().contains(&key) {
             return Err(AttemptError::MustWait(RedisSlowPathReason::KeyLocked));
         }
+        if self.unambiguous_keys.as_ref().is_some_and(|keys| !keys.lock().contains(&key)) {
+            return Err(AttemptError::MustWait(RedisSlowPathReason::OldDataFormatOrHashSecret));
+        }
         let open = |record: Option<&Bytes>| {
             let mut key_view = match record {
                 None if access.needs_cross_region_lookup && self.partition_ownership.has_other_regions() => {
                     return Err(AttemptError::MustWait(RedisSlowPathReason::NeedsReplicaQuery));
-                }
-                None if !self.service.session_id_hash_secrets.alternate_secrets.is_empty() => {
-                    return Err(AttemptError::MustWait(RedisSlowPathReason::OldDataFormatOrHashSecret));
                 }
                 None => RedisKeyView::without_record(),
                 Some(record) => {

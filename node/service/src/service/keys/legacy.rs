@@ -7,14 +7,13 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use sojourn_base::status::Failure;
-use sojourn_model::session::{Key, RedisKeyGeneration, SessionView};
+use sojourn_model::session::{RedisKeyGeneration, SessionView};
 
 use super::key_state::{OldFormatRecord, OldFormatRecordSearchResult, TransactionKeyState};
 use super::record::record_version;
 use super::{RedisKeyService, RedisKeyStatus, name};
-use crate::coordinator::{Deadline, RedisKeyPolicy, RequestPriority};
+use crate::coordinator::{Deadline, RedisKeyPolicy};
 
 /// The maximum number of records for one Redis key in the legacy data format (version 5). That format created
 /// a new, numbered record each time that a deleted or expired key was written again.
@@ -80,8 +79,6 @@ impl RedisKeyService {
 
     /// Reads one record of the Redis key `name` in the old data format (version 5). That format started a new
     /// record each time that the key was recreated, and `record_number` selects one of them.
-    ///
-    /// The record's storage key is a keyed hash, so each configured hashing secret is tried.
     async fn read_old_format_record(
         &self,
         namespace: &Arc<str>,
@@ -91,27 +88,20 @@ impl RedisKeyService {
         deadline: Deadline,
     ) -> Result<OldFormatRecord, Failure> {
         let id = name::session_id_in_data_format_v5(name, record_number);
-        for secret in self.session_id_hash_secrets.iter() {
-            let record_key = Key::derive(secret, namespace, &id);
-            let encoded_record =
-                self.read_record(namespace, record_key, false, RequestPriority::Normal, deadline).await?;
-            if encoded_record.is_empty() {
-                continue;
-            }
-            let now_ms = self.coordinator.engine.trusted_wall_ms()?;
-            let status =
-                self.coordinator.load_key_status(record_key, &encoded_record, policy, now_ms).await?;
-            let view = SessionView::open(&encoded_record, &self.coordinator.decode_limits)?;
-            let has_ended = view.redis_key_generation() == RedisKeyGeneration::NONE
-                && !matches!(status, RedisKeyStatus::Live { .. });
-            return Ok(OldFormatRecord { record_key, encoded_record, status, has_ended });
+        let (record_key, encoded_record) = self.read_record_by_id(namespace, &id, deadline).await?;
+        if encoded_record.is_empty() {
+            return Ok(OldFormatRecord {
+                record_key,
+                encoded_record,
+                status: RedisKeyStatus::NoRecord,
+                has_ended: false,
+            });
         }
-        let record_key = Key::derive(&self.session_id_hash_secrets.current_secret, namespace, &id);
-        Ok(OldFormatRecord {
-            record_key,
-            encoded_record: Bytes::new(),
-            status: RedisKeyStatus::NoRecord,
-            has_ended: false,
-        })
+        let now_ms = self.coordinator.engine.trusted_wall_ms()?;
+        let status = self.coordinator.load_key_status(record_key, &encoded_record, policy, now_ms).await?;
+        let view = SessionView::open(&encoded_record, &self.coordinator.decode_limits)?;
+        let has_ended = view.redis_key_generation() == RedisKeyGeneration::NONE
+            && !matches!(status, RedisKeyStatus::Live { .. });
+        Ok(OldFormatRecord { record_key, encoded_record, status, has_ended })
     }
 }

@@ -27,6 +27,7 @@ mod admission;
 mod attempt;
 pub(crate) mod command_messages;
 pub(crate) mod commands;
+mod duplicates;
 mod ended_logins;
 mod evictions;
 pub(crate) mod expiry_copies;
@@ -80,7 +81,7 @@ pub use transaction::CommandHandlerOutcome;
 pub use write::UnacknowledgedWrites;
 
 use self::locks::KeyLockTable;
-use super::target::IdHashSecrets;
+use super::index_secrets::IndexSecrets;
 use super::{RequestPermit, SessionIdCipher};
 use crate::access::{AccessControl, Caller, Role};
 use crate::coordinator::{Deadline, RequestCoordinator};
@@ -113,7 +114,7 @@ pub(super) struct RedisKeyServiceDependencies {
     pub(super) replication: Arc<Replication>,
     pub(super) access_control: Arc<AccessControl>,
     pub(super) id_cipher: SessionIdCipher,
-    pub(super) session_id_hash_secrets: IdHashSecrets,
+    pub(super) index_secrets: IndexSecrets,
 }
 
 /// Serves Redis requests from this node's clients. Also runs the key operations that other nodes send for the
@@ -122,7 +123,7 @@ pub struct RedisKeyService {
     coordinator: Arc<RequestCoordinator>,
     replication: Arc<Replication>,
     access_control: Arc<AccessControl>,
-    session_id_hash_secrets: IdHashSecrets,
+    index_secrets: IndexSecrets,
     id_cipher: SessionIdCipher,
     settings: OnceLock<RedisKeySettings>,
     scripts: OnceLock<Arc<dyn ScriptStore>>,
@@ -158,7 +159,7 @@ impl RedisKeyService {
             refresh_pauses: Default::default(),
             unfinalized: Default::default(),
             access_control: parts.access_control,
-            session_id_hash_secrets: parts.session_id_hash_secrets,
+            index_secrets: parts.index_secrets,
             storage_limits_per_redis_key: Arc::new(limits::storage_limits_per_redis_key()),
             record_memory_budget: Semaphore::new(transaction::LOADED_RECORD_BYTES_MAX),
             has_admitted_clients: AtomicBool::new(false),
@@ -238,7 +239,7 @@ impl RedisKeyService {
     /// Hashes the Redis key `name` to the internal key under which it is stored. The hash uses the same
     /// secret as new session IDs.
     pub fn record_key(&self, namespace: &str, name: &[u8]) -> Key {
-        let secret = &self.session_id_hash_secrets.current_secret;
+        let secret = &self.index_secrets.load().current;
         // Most key names are their own session ID. Avoid `session_id_for_key_name` for these, because its UTF-8
         // validation slows down `GET`.
         match name::is_usable_as_session_id(name) {

@@ -13,6 +13,7 @@ use sojourn_model::tokens::{
 use sojourn_proto::token::v1 as pb;
 use sojourn_replication::Consistency;
 
+use super::signer::Signer;
 use crate::access::Role;
 use crate::coordinator::{
     LiveSession, OperationOutcome, PrincipalName, ReadOptions, ReadResult, RotateSessionRequest,
@@ -34,7 +35,7 @@ const THUMBPRINT_BASE64_LEN: usize = 43;
 #[derive(Clone)]
 pub struct AccessTokenService {
     service: Arc<SessionRequestService>,
-    token_issuer: Arc<TokenIssuer>,
+    pub(super) signer: Arc<Signer>,
 }
 
 /// The session that a token is issued for, as a read or a rotation returned it.
@@ -49,7 +50,18 @@ impl AccessTokenService {
     /// Creates the service, which signs and verifies tokens with `token_issuer`.
     #[must_use]
     pub fn new(service: Arc<SessionRequestService>, token_issuer: Arc<TokenIssuer>) -> Self {
-        Self { service, token_issuer }
+        Self { service, signer: Arc::new(Signer::new(token_issuer)) }
+    }
+
+    /// Switches to the keys of `token_issuer`, after a step of a rotation.
+    pub fn replace_issuer(&self, token_issuer: TokenIssuer, signs_with_another_key: bool) {
+        self.signer.replace(token_issuer, signs_with_another_key);
+    }
+
+    /// Returns for how many more milliseconds a token is valid that this process signed with an earlier key.
+    #[must_use]
+    pub fn previous_key_needed_ms(&self) -> u64 {
+        self.signer.previous_key_expiry_ms().saturating_sub(self.service.coordinator.env.clock.wall_ms())
     }
 
     /// Returns the public keys that verify access tokens. They are not secret, so this needs no permit.
@@ -57,15 +69,15 @@ impl AccessTokenService {
     pub fn public_keys(&self) -> pb::GetKeysResponse {
         let answered_at_ms = self.service.coordinator.env.clock.wall_ms();
         pb::GetKeysResponse {
-            jwks: self.token_issuer.jwks_json(answered_at_ms),
+            jwks: self.signer.issuer().jwks_json(answered_at_ms),
             answered_at_ms,
-            issuer: self.token_issuer.issuer.clone(),
+            issuer: self.signer.issuer().issuer.clone(),
         }
     }
 
     /// Returns a token's claims if this cluster signed it and it has not expired. Its session may have ended.
     pub(super) fn verify(&self, token: &str) -> Option<Claims> {
-        self.token_issuer.verify(token, self.service.coordinator.env.clock.wall_ms())
+        self.signer.issuer().verify(token, self.service.coordinator.env.clock.wall_ms())
     }
 
     /// Issues an access token for a session.
@@ -249,8 +261,9 @@ impl AccessTokenService {
             if request.lifetime_ms == 0 { TOKEN_LIFETIME_MS_DEFAULT } else { request.lifetime_ms };
         let exp = now_ms.saturating_add(lifetime_ms).min(deadline_ms) / 1_000;
         let jti: u128 = self.service.coordinator.env.rng.with(|rng| rng.random());
+        let issuer = self.signer.issuer_for_new_token(exp.saturating_mul(1_000));
         let claims = Claims {
-            iss: self.token_issuer.issuer.clone(),
+            iss: issuer.issuer.clone(),
             sub: auth.principal,
             aud: request.audience.clone(),
             exp,
@@ -268,8 +281,7 @@ impl AccessTokenService {
                 .collect(),
         };
         let signing_error = |_| Failure::new(Reason::Internal, "cannot sign the token");
-        let access_token =
-            self.token_issuer.sign_with_attributes(&claims, &attributes).map_err(signing_error)?;
+        let access_token = issuer.sign_with_attributes(&claims, &attributes).map_err(signing_error)?;
         Ok(pb::MintResponse {
             access_token,
             expires_at_ms: exp * 1_000,

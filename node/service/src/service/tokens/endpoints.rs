@@ -72,6 +72,13 @@ impl From<Failure> for TokenEndpointError {
 }
 
 impl TokenEndpoints {
+    /// Unstable. Returns the public keys that verify access tokens, as a JSON Web Key Set.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn jwks(&self) -> String {
+        self.tokens.public_keys().jwks
+    }
+
     /// Unstable. Creates the endpoints for the clients in `client_passwords`.
     #[doc(hidden)]
     #[must_use]

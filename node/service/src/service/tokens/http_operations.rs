@@ -119,6 +119,7 @@ impl HttpOperations {
             user_generation: read.session.user_generation(),
             session_period_ms: read.session.created_at_ms..read.session.token_deadline_ms(),
             claims_json: admitted.claims_json.clone(),
+            signing_key_generation: self.tokens.signer.key_generation(),
         };
         let now_ms = self.service.coordinator.env.clock.wall_ms();
         admitted.access_token = self.recent_tokens.lock().get(key, &inputs, now_ms);

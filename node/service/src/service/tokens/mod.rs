@@ -7,6 +7,7 @@ mod endpoints;
 mod http_operations;
 mod provider_status;
 mod recent_tokens;
+mod signer;
 
 pub use access_tokens::AccessTokenService;
 pub use endpoints::{ClientCredentials, TokenEndpointError, TokenEndpoints};

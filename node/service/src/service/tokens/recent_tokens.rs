@@ -23,6 +23,7 @@ pub(super) struct TokenInputs {
     pub(super) user_generation: u32,
     pub(super) session_period_ms: Range<u64>,
     pub(super) claims_json: String,
+    pub(super) signing_key_generation: u64,
 }
 
 struct RecentToken {
@@ -76,6 +77,7 @@ mod tests {
             user_generation: 0,
             session_period_ms: 0..9,
             claims_json: "{}".into(),
+            signing_key_generation: 0,
         }
     }
 

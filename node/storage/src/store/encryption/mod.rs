@@ -3,43 +3,36 @@
 //! An encrypted value consists of a format byte, a key index (4 bytes), a counter (8 bytes), the ciphertext
 //! and a tag (16 bytes). The key index and the counter form the nonce.
 //!
-//! Every startup derives a new data key from a random salt, which is stored in [`Tree::Meta`] and synced
-//! before the first encryption. A nonce is therefore never reused with the same key, even after a crash, or
-//! on a cloned or restored disk.
+//! Every startup adds a data key (see `data_keys`), which is synced before the first encryption. A nonce is therefore
+//! never reused with the same key, even after a crash, or on a cloned or restored disk.
 //!
 //! The format, tree and key are authenticated together with the value. A value that was modified or moved to
 //! another key fails to decrypt.
-//!
-//! A node can also have a disk key, which can be rotated (see `disk_key`).
 
-mod disk_key;
+mod data_keys;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::RwLock;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use smallvec::SmallVec;
-use sojourn_base::env::{Rng, SharedRng};
-use zeroize::Zeroizing;
+use sojourn_base::env::SharedRng;
 
-use super::keys::{DataKeySalts, StoreMetadataValue, WrappedKeys};
 use super::space::DiskSpace;
 use super::{Batch, BatchParts, KeyValuePair, PurgeProgress, Store, StoreError, Tree};
-pub use disk_key::DiskKeys;
+pub use data_keys::{DiskKeys, StoreKeys};
 
 const CIPHERTEXT_FORMAT_VERSION: u8 = 1;
 const CIPHERTEXT_HEADER_BYTES: usize = 1 + NONCE_LEN;
 pub(crate) const ENCRYPTION_OVERHEAD_BYTES: usize = CIPHERTEXT_HEADER_BYTES + ring::aead::MAX_TAG_LEN;
-const DATA_KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-11 key of one start at rest v1";
 
 /// A store wrapper that encrypts all values except those in [`Tree::Meta`]. The keys under which values are
 /// stored are not encrypted.
 pub struct EncryptedStore {
     inner: Arc<dyn Store>,
-    /// The encryption keys for values, oldest first. A new key is created at every startup, and the last one
-    /// encrypts new values.
-    data_keys: Vec<LessSafeKey>,
-    current_key_index: u32,
+    /// The encryption keys for values, oldest first. The last one encrypts new values.
+    data_keys: RwLock<Vec<LessSafeKey>>,
     nonce_counter: AtomicU64,
 }
 
@@ -70,38 +63,29 @@ impl EncryptedStore {
         disk_keys: Option<&DiskKeys>,
         rng: &SharedRng,
     ) -> Result<Self, StoreError> {
-        let mut salts = DataKeySalts::get(&*inner)?.unwrap_or_default();
-        let wrapped = WrappedKeys::get(&*inner)?.unwrap_or_default();
-        let key_index = u32::try_from(salts.0.len()).map_err(|_| StoreError::Unusable {
-            detail: "the store has been opened too many times".to_owned(),
-        })?;
-        let mut batch = Batch::default();
-        // Reserve space for the new secret. A reallocation would leave a copy of the secrets in memory that
-        // is not zeroized.
-        let mut secrets = Zeroizing::new(Vec::with_capacity(salts.0.len() + 1));
-        secrets.extend(salts.0.iter().map(|salt| derive_data_key(key, salt)));
-        let salt = rng.with(|rng| rng.random());
-        salts.0.push(salt);
-        match disk_keys {
-            Some(disk_keys) => {
-                disk_keys.unwrap_data_keys(&wrapped, &mut secrets)?;
-                // Use a random data key, so that the cluster key alone cannot decrypt new values.
-                secrets.push(rng.with(|rng| rng.random()));
-                disk_keys.wrap_data_keys(&secrets, rng)?.put(&mut batch);
-                super::check_and_upgrade_format_version(&*inner)?;
-            }
-            None if wrapped.0.is_empty() => secrets.push(derive_data_key(key, &salt)),
-            None => {
-                let detail = "it is encrypted with a disk key; set keys.disk_key_file to that key's file";
-                return Err(StoreError::Unusable { detail: detail.to_owned() });
-            }
-        }
-        salts.put(&mut batch);
-        inner.apply(batch)?;
-        // Sync before encrypting anything, so that no value can survive a crash without its data key.
-        inner.sync()?;
-        let data_keys = secrets.iter().map(build_aead_key).collect::<Result<_, _>>()?;
-        Ok(Self { inner, data_keys, current_key_index: key_index, nonce_counter: AtomicU64::new(0) })
+        let keys = StoreKeys {
+            first_cluster_key: *key,
+            wrapping_key: disk_keys.map_or(*key, |keys| keys.current),
+            unwrapping_keys: disk_keys.and_then(|keys| keys.previous).into_iter().collect(),
+            is_disk_key: disk_keys.is_some(),
+            revision: 0,
+        };
+        Self::open_with_keys(inner, &keys, rng)
+    }
+
+    /// Unstable. Opens the store like [`Self::open_with_disk_keys`], with keys that may have been rotated.
+    ///
+    /// # Errors
+    /// Also fails if the cluster key file is older than the last one that the store was used with.
+    #[doc(hidden)]
+    pub fn open_with_keys(
+        inner: Arc<dyn Store>,
+        keys: &StoreKeys,
+        rng: &SharedRng,
+    ) -> Result<Self, StoreError> {
+        let store = Self { inner, data_keys: RwLock::default(), nonce_counter: AtomicU64::new(0) };
+        store.rotate_keys(keys, rng)?;
+        Ok(store)
     }
 
     /// Derives a key that is unique to one store from the cluster key and the store's ID. The result can be
@@ -125,8 +109,10 @@ impl EncryptedStore {
     /// Encrypts `value` in place, which avoids a second buffer for large log blocks.
     fn encrypt_in_place(&self, tree: Tree, key: &[u8], value: &mut Vec<u8>) -> Result<(), StoreError> {
         let encryption_error = || StoreError::Unusable { detail: "cannot encrypt a value".to_owned() };
-        let nonce = build_nonce(self.current_key_index, self.nonce_counter.fetch_add(1, Ordering::Relaxed));
-        let sealing_key = self.data_keys.last().ok_or_else(encryption_error)?;
+        let data_keys = self.data_keys.read();
+        let (sealing_key, older_keys) = data_keys.split_last().ok_or_else(encryption_error)?;
+        let key_index = u32::try_from(older_keys.len()).map_err(|_| encryption_error())?;
+        let nonce = build_nonce(key_index, self.nonce_counter.fetch_add(1, Ordering::Relaxed));
         value.reserve_exact(ENCRYPTION_OVERHEAD_BYTES);
         value.splice(..0, [CIPHERTEXT_FORMAT_VERSION].into_iter().chain(nonce));
         let nonce = Nonce::assume_unique_for_key(nonce);
@@ -151,8 +137,9 @@ impl EncryptedStore {
         };
         let [a, b, c, d, ..] = nonce;
         let key_index = u32::from_be_bytes([a, b, c, d]) as usize;
+        let data_keys = self.data_keys.read();
         let opening_key =
-            self.data_keys.get(key_index).ok_or_else(|| decryption_error(tree, "unknown encryption key"))?;
+            data_keys.get(key_index).ok_or_else(|| decryption_error(tree, "unknown encryption key"))?;
         let nonce = Nonce::assume_unique_for_key(nonce);
         let opened = opening_key.open_in_place(nonce, associated_data(tree, key), text);
         // Copy into a buffer of the exact size, because records stay in memory for a long time.
@@ -248,12 +235,12 @@ impl Store for EncryptedStore {
     fn corrupt_database_count(&self) -> Result<u64, StoreError> {
         self.inner.corrupt_database_count()
     }
-}
 
-fn derive_data_key(key: &[u8; 32], salt: &[u8; 16]) -> [u8; 32] {
-    let mut hasher = blake3::Hasher::new_derive_key(DATA_KEY_DERIVATION_CONTEXT);
-    hasher.update(key).update(salt);
-    hasher.finalize().into()
+    fn rotate_keys(&self, keys: &StoreKeys, rng: &SharedRng) -> Result<(), StoreError> {
+        let secrets = keys.add_data_key(&*self.inner, rng)?;
+        *self.data_keys.write() = secrets.iter().map(build_aead_key).collect::<Result<_, _>>()?;
+        Ok(())
+    }
 }
 
 fn build_aead_key(secret: &[u8; 32]) -> Result<LessSafeKey, StoreError> {

@@ -1,6 +1,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::store::keys::{DataKeySalts, StoreMetadataValue};
 use crate::store::{Crash, SimDisk};
 
 const SECRET: &[u8] = b"nobody may read this";
@@ -142,17 +143,56 @@ fn disk_key_rotation_keeps_all_values_readable() {
     assert!(open_with_disk_key(&disk, 1, 11, None).is_ok(), "a rejected open must change nothing");
 }
 
+/// Opens a copy of the disk like someone who has only the first cluster key, and ignores the wrapped data keys.
+fn can_read_with_first_cluster_key(disk: &SimDisk, key: &[u8]) -> bool {
+    let original = disk.open();
+    let copy = SimDisk::new();
+    let mut batch = Batch::default();
+    DataKeySalts::get(&original).unwrap().unwrap().put(&mut batch);
+    batch.put(Tree::Records, key, read_ciphertext(disk, key));
+    let store = copy.open();
+    store.apply(batch).unwrap();
+    store.sync().unwrap();
+    open(&copy, 1, 9).get(Tree::Records, key).is_ok()
+}
+
+fn rotated_keys(active: u8, revision: u64) -> StoreKeys {
+    StoreKeys {
+        first_cluster_key: [1; 32],
+        wrapping_key: [active; 32],
+        unwrapping_keys: (1..active).map(|key| [key; 32]).collect(),
+        is_disk_key: false,
+        revision,
+    }
+}
+
+#[test]
+fn cluster_key_rotation_protects_old_and_new_values_while_the_store_is_open() {
+    let disk = SimDisk::new();
+    let rng = SharedRng::from_seed(3);
+    let store = open(&disk, 1, 1);
+    put(&store, Tree::Records, b"old", SECRET);
+    assert!(can_read_with_first_cluster_key(&disk, b"old"));
+    store.rotate_keys(&rotated_keys(2, 2), &rng).unwrap();
+    put(&store, Tree::Records, b"new", SECRET);
+    store.rotate_keys(&rotated_keys(3, 5), &rng).unwrap();
+    let reopened = EncryptedStore::open_with_keys(Arc::new(disk.open()), &rotated_keys(3, 6), &rng).unwrap();
+    for key in [b"old", b"new"] {
+        assert_eq!(store.get(Tree::Records, key).unwrap().unwrap(), SECRET);
+        assert_eq!(reopened.get(Tree::Records, key).unwrap().unwrap(), SECRET);
+        assert!(!can_read_with_first_cluster_key(&disk, key));
+    }
+    let error =
+        |keys| EncryptedStore::open_with_keys(Arc::new(disk.open()), &keys, &rng).err().unwrap().to_string();
+    assert!(error(rotated_keys(3, 5)).contains("revision 6"));
+    assert!(error(rotated_keys(2, 6)).contains("encrypted with"));
+}
+
 #[test]
 fn cluster_key_cannot_decrypt_store_with_disk_key() {
     let disk = SimDisk::new();
-    put(&open_with_disk_key(&disk, 1, 10, None).unwrap(), Tree::Records, b"k", SECRET);
-    let salts = DataKeySalts::get(&disk.open()).unwrap().unwrap();
-    let derived: Vec<_> = salts.0.iter().map(|salt| derive_data_key(&[1; 32], salt)).collect();
-    let thief = EncryptedStore {
-        inner: Arc::new(disk.open()),
-        data_keys: derived.iter().map(|secret| build_aead_key(secret).unwrap()).collect(),
-        current_key_index: 1,
-        nonce_counter: AtomicU64::new(0),
-    };
-    assert!(thief.get(Tree::Records, b"k").is_err());
+    put(&open(&disk, 1, 1), Tree::Records, b"before", SECRET);
+    put(&open_with_disk_key(&disk, 1, 10, None).unwrap(), Tree::Records, b"after", SECRET);
+    assert!(!can_read_with_first_cluster_key(&disk, b"before"));
+    assert!(!can_read_with_first_cluster_key(&disk, b"after"));
 }

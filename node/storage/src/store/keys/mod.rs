@@ -40,7 +40,8 @@ pub use crate::compat::store_keys::*;
 /// - Format 11 adds the cluster's access rules. An earlier release would ignore them, and accept revoked API keys.
 /// - Format 12 adds erasures, and the principal in the log entry that ends a session. A partition's metadata
 ///   records the latest expiry of its deleted records.
-/// - Format 13 adds the cluster record: the cluster's data format, and its default for `replication.minority`.
+/// - Format 13 adds the cluster record: the cluster's data format, its default for `replication.minority` and its
+///   index keys. It also adds the revision of the cluster key file.
 pub const DISK_FORMAT_VERSION: u32 = 13;
 
 /// A key of [`Tree::Meta`] that exists from a repair that could not determine which records were lost, until the node has
@@ -58,6 +59,9 @@ pub(crate) const RECORDS_UNCHANGED_KEY: [u8; 1] = [17];
 
 /// The key of [`Tree::Meta`] that stores the cluster record.
 pub(crate) const CLUSTER_RECORD_KEY: [u8; 1] = [18];
+
+/// The key of [`Tree::Meta`] that stores the highest revision of the cluster key file that the node has used.
+pub(crate) const KEY_FILE_REVISION_KEY: [u8; 1] = [19];
 
 /// The format version that [`prepend_version_byte`] puts at the start of a stored value.
 pub const VALUE_FORMAT_VERSION: u8 = 1;

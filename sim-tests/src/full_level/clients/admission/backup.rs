@@ -50,7 +50,7 @@ impl RaceClient<'_> {
         let mut result = Ok(SUCCEEDED_LOCALLY);
         for chunk in self.load_backup(backup).into_iter().flatten().filter(|chunk| !chunk.records.is_empty())
         {
-            let ExportChunk { lineage, fingerprint, records, .. } = chunk;
+            let ExportChunk { lineage, fingerprint, records, keys, .. } = chunk;
             let request = ImportRequest {
                 namespace: self.namespace(),
                 lineage,
@@ -58,6 +58,7 @@ impl RaceClient<'_> {
                 records,
                 namespace_in_use: true,
                 exported_at_ms: 0,
+                keys,
             };
             match ExportServiceClient::new(self.channel.clone()).import(with_deadline(request)).await {
                 Ok(response) if response.get_ref().refused == 0 => {}

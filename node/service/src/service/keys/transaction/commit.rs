@@ -11,11 +11,11 @@ use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner};
 use super::Transaction;
 use crate::coordinator::RedisKeyPolicy;
 use crate::service::RequestPermit;
-use crate::service::keys::RedisKeyStatus;
 use crate::service::keys::imported_logins::imported_login;
 use crate::service::keys::moved_logins::{self, MovedLogins};
 use crate::service::keys::owner_messages::{CommitRequest, PartitionOwnerOperation, PartitionOwnerResponse};
 use crate::service::keys::record::record_version;
+use crate::service::keys::{RedisKeyStatus, name};
 
 impl Transaction<'_> {
     pub(super) async fn commit(
@@ -50,6 +50,12 @@ impl Transaction<'_> {
                 write,
             )?);
         }
+        let deletes =
+            writes.iter().filter(|(_, write)| matches!(write.action, RedisKeyAction::Delete { .. }));
+        let deleted_with_duplicates: Vec<usize> = deletes
+            .map(|(index, _)| *index)
+            .filter(|index| self.may_have_other_record(&self.key_states[*index]))
+            .collect();
         let outcome = match &writes[..] {
             [] => self.commit_directly(writes, &moved).await,
             [(_, write)] if self.key_states.len() == 1 && !self.stages_only_write(write) => {
@@ -61,6 +67,11 @@ impl Transaction<'_> {
         if matches!(outcome, Ok(PartitionOwnerResponse::Done)) {
             // The commits have released the locks.
             self.locked_keys.clear();
+            for index in deleted_with_duplicates {
+                let id = name::session_id_for_key_name(&self.key_states[index].key_name);
+                // The read ends the duplicates. If it fails, the tombstone still hides them, and the next read does.
+                let _ = Box::pin(self.service.read_record_by_id(&self.namespace, &id, self.deadline)).await;
+            }
         }
         // After a conflict or an owner change, nothing was written. The retry creates its own audit entries.
         if !matches!(outcome, Ok(PartitionOwnerResponse::Conflict | PartitionOwnerResponse::NotOwner)) {

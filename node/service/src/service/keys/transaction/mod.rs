@@ -507,7 +507,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Finds the records of Redis keys that may be stored under a different storage key than expected. This
-    /// affects keys that were written in data format 5, or hashed with an older secret.
+    /// affects keys that were written in data format 5, or hashed with another index secret.
     ///
     /// Returns `true` if any search was needed. The caller must then read the keys again.
     async fn resolve_old_format_records(
@@ -518,9 +518,8 @@ impl<'a> Transaction<'a> {
         let mut unresolved = Vec::new();
         for (index, (slot, status)) in self.key_states.iter().zip(statuses).enumerate() {
             let is_needed = match (status, &slot.old_format_record_search) {
-                (RedisKeyStatus::NoRecord, resolution) => {
-                    resolution.is_none() && !self.service.session_id_hash_secrets.alternate_secrets.is_empty()
-                }
+                (_, None) if self.may_have_other_record(slot) => true,
+                (RedisKeyStatus::NoRecord, _) => false,
                 (_, Some(resolution))
                     if resolution.found_record_hash == record_version(&slot.encoded_record) =>
                 {
@@ -541,6 +540,18 @@ impl<'a> Transaction<'a> {
             Box::pin(resolve).await?;
         }
         Ok(true)
+    }
+
+    /// Returns whether a key may also have a record under another index secret.
+    fn may_have_other_record(&self, slot: &TransactionKeyState) -> bool {
+        let service = self.service;
+        let is_local = || {
+            let now = service.monotonic_now();
+            let partition = service.coordinator.engine.partition_for_key(&slot.record_key);
+            service.replication.partition_owners_and_leases(now).may_read_locally(partition, now)
+        };
+        service.index_secrets.has_several()
+            && !(is_local() && service.has_no_other_record(&self.namespace, &slot.key_name, slot.record_key))
     }
 
     fn key_view_from_record<'r>(

@@ -11,7 +11,8 @@ use super::{CommandHandlerOutcome, Transaction};
 use crate::access::Role;
 use crate::service::RequestPermit;
 use crate::service::keys::{
-    KeyRequestContext, RedisKeyAccessMode, RedisKeyService, RedisKeyStatus, RedisKeyView,
+    KeyRequestContext, RedisFastPathContext, RedisKeyAccessMode, RedisKeyService, RedisKeyStatus,
+    RedisKeyView,
 };
 
 const READ: RedisKeyAccessMode =
@@ -71,8 +72,10 @@ impl RedisKeyService {
                     *snapshot = KeySnapshot::if_live(key, true);
                     None
                 };
-                let key = self.record_key(permit.namespace(), name);
-                if batch.as_ref().is_none_or(|batch| batch.attempt_read(key, READ, copy).is_err()) {
+                let attempt = |batch: &RedisFastPathContext<'_>| {
+                    batch.attempt_read(batch.derive_key_and_prefetch(name), READ, copy)
+                };
+                if !batch.as_ref().map(attempt).is_some_and(|result| result.is_ok()) {
                     waiting.push((name, snapshot));
                 }
             }

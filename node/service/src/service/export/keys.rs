@@ -1,0 +1,64 @@
+//! Records in an export which keys it needs, and ensures that the importing cluster has them.
+
+use bytes::Bytes;
+use sojourn_base::internal::IndexKeyCipher;
+use sojourn_base::status::{Failure, Reason};
+use sojourn_membership::internal::AddIndexKeysError;
+use sojourn_proto::export::v1 as pb;
+
+use super::RecordExportService;
+use super::tag::RecordAuthenticator;
+
+impl RecordExportService {
+    pub(super) fn keys_for_export(&self) -> (RecordAuthenticator, Option<pb::ExportKeys>) {
+        let authenticator = self.authenticator();
+        let keys = authenticator.key_fingerprints().next().map(|fingerprint| pb::ExportKeys {
+            active_key_fingerprint: Bytes::copy_from_slice(&fingerprint),
+            index_keys: self.membership.watch_index_keys().borrow().clone(),
+        });
+        (authenticator, keys)
+    }
+
+    /// Rejects records that this cluster could not verify, and adds the index keys without which it would not find them.
+    pub(super) async fn keys_for_import(
+        &self,
+        request: &pb::ImportRequest,
+    ) -> Result<RecordAuthenticator, Failure> {
+        let foreign = |message: &str| Failure::new(Reason::ForeignClusterKey, message.to_owned());
+        let authenticator = self.authenticator();
+        if request.fingerprint[..] != authenticator.cluster_key_fingerprint {
+            return Err(foreign(
+                "the records were exported from a cluster with a different cluster key, so this cluster could not \
+                 look them up by session ID",
+            ));
+        }
+        let Some(keys) = &request.keys else { return Ok(authenticator) };
+        if authenticator.key_fingerprints().all(|known| keys.active_key_fingerprint[..] != known) {
+            return Err(foreign(
+                "the records were exported after a rotation of the cluster key that this cluster lacks; install the \
+                 latest keys.cluster_key_file",
+            ));
+        }
+        let cipher = IndexKeyCipher::new(&self.first_key_secret);
+        let mut missing = Vec::new();
+        for key in &keys.index_keys {
+            let secret = cipher
+                .unwrap(key)
+                .ok_or_else(|| Failure::invalid_field("keys", "the value from the export"))?;
+            if self.service.index_secrets.load().iter().all(|known| *known != secret) {
+                missing.push(key.clone());
+            }
+        }
+        if !missing.is_empty() {
+            self.membership.add_index_keys(&missing).await.map_err(|error| match error {
+                AddIndexKeysError::Disk(error) => sojourn_storage::engine::EngineError::from(error).into(),
+                error => foreign(&error.to_string()),
+            })?;
+        }
+        Ok(authenticator)
+    }
+
+    fn authenticator(&self) -> RecordAuthenticator {
+        RecordAuthenticator::new(&self.first_key_secret, &self.service.export_secrets.load())
+    }
+}
