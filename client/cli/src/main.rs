@@ -14,6 +14,7 @@ mod commands;
 mod demo;
 mod doctor;
 mod export;
+mod keys;
 mod kubernetes;
 mod migration;
 mod nodes;
@@ -109,7 +110,7 @@ async fn run_command(cli: Cli, selector: Option<ClusterSelector>, output: &Outpu
         Command::ApiKey(args) => commands::api_key::run(&cluster_selection, selector, args, output).await,
         Command::RedisRule(command) => commands::redis_rule::run(&resolve_target()?, command, output).await,
         Command::Audit(command) => commands::audit::run(command, output),
-        Command::Keys(command) => commands::keys::run(&resolve_target()?, command, output).await,
+        Command::Keys(command) => keys::run(&resolve_target()?, command, output).await,
         Command::Check(CheckCommand::Redis(args)) => {
             migration::check(args, resolve_target, selector.is_some(), output).await
         }

@@ -48,7 +48,7 @@ pub(crate) use self::import::{
     ExportCommand, ExportRedisArgs, ImportCommand, ImportRedisArgs, MassDeletion, MigrationArgs,
     RedisConnectionArgs,
 };
-pub(crate) use self::keys::KeysCommand;
+pub(crate) use self::keys::{KeysCommand, RotateKeyArgs, RotatedKey};
 pub(crate) use self::kubernetes::{
     CheckHttpArgs, CheckRedisArgs, ClientSecret, ConfigurePodArgs, KubernetesCommand, PodArgs, PreStopArgs,
     SecretsArgs, WaitForRegionArgs,
@@ -144,7 +144,7 @@ pub(crate) enum Command {
     /// Verify that an audit log has not been tampered with.
     #[command(subcommand)]
     Audit(AuditCommand),
-    /// Show the keys and certificate expiry of each node.
+    /// Show and rotate the keys of the nodes.
     #[command(subcommand)]
     Keys(KeysCommand),
     /// Find out whether a site's use of Redis works on Sojourn.

@@ -11,7 +11,7 @@ use sojourn_toolkit::output::{Output, Table};
 use crate::args::NodeSelectionArgs;
 
 /// How long to wait for a node's response.
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Connects to the named node or, if no node is named, to the first node that responds.
 pub(super) async fn connect_to_named_or_any_node(

@@ -12,7 +12,6 @@ mod erasure;
 pub(crate) mod explain;
 mod feed;
 pub(crate) mod forward;
-pub(crate) mod keys;
 pub(crate) mod layout;
 mod levels;
 pub(crate) mod link;

@@ -1,33 +1,42 @@
-//! The `sojourn keys` command, which shows the keys that each node uses.
+//! The `sojourn keys status` command, which shows the keys that each node uses.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use sojourn_client::cluster_types::{DiskKey, GetStatusResponse};
+use sojourn_client::cluster_types::{DiskKey, GetStatusResponse, KeyInfo, KeyStatus};
+use sojourn_node::internal::KeyState;
 use sojourn_toolkit::cluster::{ClusterLocation, NodeStatusView, fetch_member_views};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
-use super::members::REQUEST_TIMEOUT;
-use crate::args::KeysCommand;
+use crate::commands::members::REQUEST_TIMEOUT;
 use crate::time_format::format_datetime;
 
 /// Prints which cryptographic keys each node uses and when its certificate expires. Warns about unfinished
 /// key rotations.
-pub(crate) async fn run(
-    target: &ClusterLocation,
-    command: KeysCommand,
-    output: &Output,
-) -> Result<(), CliError> {
-    let KeysCommand::Status = command;
+pub(super) async fn run(target: &ClusterLocation, output: &Output) -> Result<(), CliError> {
     let views = fetch_member_views(target, REQUEST_TIMEOUT, false).await?;
-    let mut table =
-        Table::new(["NODE", "REGION", "CLUSTER KEY", "DISK KEY", "ID KEYS", "CERTIFICATE EXPIRES"]);
+    let mut table = Table::new([
+        "NODE",
+        "REGION",
+        "CLUSTER KEY",
+        "SIGNING KEY",
+        "DISK KEY",
+        "ID KEYS",
+        "CERTIFICATE EXPIRES",
+    ]);
     for view in &views {
-        let statuses = view.status.as_ref().map(key_table_cells).unwrap_or_default();
-        let [cluster_key, disk_key, id_keys, cert_expiry] = statuses;
-        let node = &view.node;
-        table.add_row([node.name.clone(), node.region.clone(), cluster_key, disk_key, id_keys, cert_expiry]);
+        let [cluster, signing, disk, ids, expiry] =
+            view.status.as_ref().map(key_table_cells).unwrap_or_default();
+        table.add_row([
+            view.node.name.clone(),
+            view.node.region.clone(),
+            cluster,
+            signing,
+            disk,
+            ids,
+            expiry,
+        ]);
     }
     output.print_table(&table);
     let unreachable_nodes =
@@ -40,9 +49,33 @@ pub(crate) async fn run(
     }
     let statuses: Vec<_> =
         views.iter().filter_map(|view| Some((view.node.name.as_str(), view.status.as_ref().ok()?))).collect();
+    for (index, kind) in ["cluster", "signing", "disk"].into_iter().enumerate() {
+        let mut lists =
+            statuses.iter().filter_map(|(_, status)| status.keys.as_ref()).map(|keys| key_lists(keys)[index]);
+        if lists.any(is_rotating) {
+            output
+                .print_line(format!("a rotation is unfinished: resume it with `sojourn keys rotate {kind}`"));
+        }
+    }
     missing_session_id_key_warnings(&statuses).into_iter().for_each(|line| output.print_line(line));
     output.print_json(&json!({ "nodes": views.iter().map(node_keys_to_json).collect::<Vec<_>>() }));
     Ok(())
+}
+
+fn key_lists(keys: &KeyStatus) -> [&[KeyInfo]; 3] {
+    [&keys.cluster_keys, &keys.signing_keys, &keys.disk_keys]
+}
+
+fn is_rotating(keys: &[KeyInfo]) -> bool {
+    keys.iter()
+        .any(|key| [KeyState::Next, KeyState::Previous].map(KeyState::as_str).contains(&key.state.as_str()))
+}
+
+/// Names the active key, or returns `None` for an empty list.
+fn describe_active_key(keys: &[KeyInfo]) -> Option<String> {
+    let active = keys.iter().find(|key| key.state == KeyState::Active.as_str())?;
+    let name = if active.fingerprint.is_empty() { "from the ID key" } else { &active.fingerprint };
+    Some(if is_rotating(keys) { format!("{name} (rotating)") } else { name.to_owned() })
 }
 
 fn disk_key_kind(view: &NodeStatusView) -> Option<DiskKey> {
@@ -53,7 +86,9 @@ fn disk_key_kind(view: &NodeStatusView) -> Option<DiskKey> {
 /// it for new sessions. A node without the key cannot find those sessions.
 fn missing_session_id_key_warnings(statuses: &[(&str, &GetStatusResponse)]) -> Vec<String> {
     // A node lists the key that it uses for new sessions first.
-    let current = statuses.iter().filter_map(|(_, status)| status.id_key_fingerprints.first());
+    let configured =
+        statuses.iter().filter(|(_, status)| status.keys.as_ref().is_none_or(|it| it.index_keys.is_empty()));
+    let current = configured.filter_map(|(_, status)| status.id_key_fingerprints.first());
     let current: BTreeSet<&String> = current.collect();
     let lines = current.into_iter().filter_map(|key| {
         let lacks = |status: &GetStatusResponse| !status.id_key_fingerprints.contains(key);
@@ -70,13 +105,21 @@ fn missing_session_id_key_warnings(statuses: &[(&str, &GetStatusResponse)]) -> V
     lines.collect()
 }
 
-fn key_table_cells(status: &GetStatusResponse) -> [String; 4] {
+fn key_table_cells(status: &GetStatusResponse) -> [String; 5] {
     let cert_expiry = match status.certificate_expires_at_ms {
         0 => String::new(),
         at_ms => format_datetime(at_ms),
     };
-    let id_keys = status.id_key_fingerprints.join(" ");
-    [status.key_fingerprint.clone(), disk_key_label(status.disk_key()).to_owned(), id_keys, cert_expiry]
+    let keys = status.keys.clone().unwrap_or_default();
+    let [cluster, signing, disk] = key_lists(&keys).map(describe_active_key);
+    let id_keys = if keys.index_keys.is_empty() { &status.id_key_fingerprints } else { &keys.index_keys };
+    [
+        cluster.unwrap_or_else(|| status.key_fingerprint.clone()),
+        signing.unwrap_or_default(),
+        disk.unwrap_or_else(|| disk_key_label(status.disk_key()).to_owned()),
+        id_keys.join(" "),
+        cert_expiry,
+    ]
 }
 
 /// Returns a short label for the kind of key that encrypts a node's disk.
@@ -89,13 +132,19 @@ fn disk_key_label(key: DiskKey) -> &'static str {
     }
 }
 
+fn loaded_keys_to_json(keys: &KeyStatus) -> Value {
+    let to_json = |key: &KeyInfo| json!({ "fingerprint": key.fingerprint, "state": key.state });
+    let [cluster, signing, disk] = key_lists(keys).map(|list| list.iter().map(to_json).collect::<Vec<_>>());
+    json!({ "revision": keys.revision, "cluster": cluster, "signing": signing, "disk": disk, "index": keys.index_keys })
+}
+
 fn node_keys_to_json(view: &NodeStatusView) -> Value {
     let node = &view.node;
     match &view.status {
         Ok(status) => json!({
             "name": node.name, "region": node.region, "key_fingerprint": status.key_fingerprint,
             "disk_key": disk_key_label(status.disk_key()), "id_key_fingerprints": status.id_key_fingerprints,
-            "certificate_expires_at_ms": status.certificate_expires_at_ms,
+            "certificate_expires_at_ms": status.certificate_expires_at_ms, "keys": status.keys.as_ref().map(loaded_keys_to_json),
         }),
         Err(error) => json!({ "name": node.name, "region": node.region, "error": error }),
     }
@@ -109,7 +158,7 @@ mod tests {
     fn tolerates_fields_missing_from_older_releases() {
         let status =
             GetStatusResponse { key_fingerprint: "00ff-1234".into(), ..GetStatusResponse::default() };
-        assert_eq!(key_table_cells(&status), ["00ff-1234", "unknown", "", ""]);
+        assert_eq!(key_table_cells(&status), ["00ff-1234", "", "unknown", "", ""]);
         let disk_key = DiskKey::Own.into();
         let status = GetStatusResponse { disk_key, certificate_expires_at_ms: 1_800_000_000_000, ..status };
         assert_eq!(key_table_cells(&status)[1], "own");
