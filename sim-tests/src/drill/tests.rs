@@ -61,7 +61,7 @@ fn parses_every_fault_kind() {
             FaultClass::OneWay | FaultClass::Clog | FaultClass::Reset => "from = \"eu-1\"\nto = \"us-1\"",
             FaultClass::Loss | FaultClass::Duplicate | FaultClass::Reorder => "percent = 2.5",
             FaultClass::Delay => "by = \"100ms\"",
-            FaultClass::RollingRestart => "",
+            FaultClass::RollingRestart | FaultClass::KeyRotation => "",
             FaultClass::ClockDrift => "node = \"us-1\"\nppm = -200",
             FaultClass::ClockStep => "node = \"us-1\"\nby = \"-6h\"",
             FaultClass::BootClockBack | FaultClass::SlowDisk | FaultClass::SlowLink => {

@@ -80,6 +80,7 @@ pub(super) struct NodeStatusReport {
     pub(super) replica_id: u32,
     pub(super) digests_by_partition: BTreeMap<u16, u128>,
     pub(super) record_count: u64,
+    pub(super) key_file_revision: u64,
     /// The total size of the replicated writes that the node has not applied yet, because their timestamps
     /// are too far in the future.
     pub(super) future_dated_write_bytes: u64,

@@ -56,6 +56,7 @@ impl ClusterCa {
         std::fs::write(directory.path().join("ca.crt"), issuer.pem())?;
         std::fs::write(directory.path().join("cluster.key"), "5a".repeat(32))?;
         std::fs::write(directory.path().join("another.key"), "c3".repeat(32))?;
+        super::key_files::write_initial_keys(&directory.path().join("cluster.key"))?;
         Ok(Self { directory, issuer })
     }
 

@@ -12,6 +12,7 @@ mod config;
 mod content;
 mod direct_client;
 mod faults;
+mod key_files;
 mod node;
 mod observer;
 mod phases;

@@ -7,10 +7,9 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use parking_lot::Mutex;
 use sojourn_node::config::internal::Settings;
 use sojourn_node::env::{Environment, SharedRng};
-use sojourn_node::internal::run_node;
+use sojourn_node::internal::{encrypt_store, run_node};
 use sojourn_node::run::{ProcessContext, RunError};
-use sojourn_node::security::ClusterKey;
-use sojourn_node::store::{EncryptedStore, SimDisk};
+use sojourn_node::store::SimDisk;
 use tokio::sync::watch;
 
 use crate::env::{
@@ -120,23 +119,24 @@ impl SimNode {
 
     async fn run_process(self: Arc<Self>, start_number: u32) -> Result<(), RunError> {
         let env = self.build_environment(start_number);
-        let key = ClusterKey::read(&self.config.keys.cluster_key_file)?;
+        let config = self.current_config();
         let disk = self.disk.lock().clone();
         let counting_store =
             Arc::new(ErrorCountingStore { inner: disk.open(), error_count: self.disk_error_count.clone() });
-        let store = Arc::new(EncryptedStore::open(counting_store, &key.at_rest_key(), &env.rng)?);
+        let store = encrypt_store(counting_store, &config, &env)?;
         let mut stopped = self.shutdown_sender.subscribe();
         let shutdown = async move {
             // The wait cannot fail, because the node owns the sender.
             let _ = stopped.wait_for(|stopped| *stopped >= start_number).await;
         };
-        run_node(&ProcessContext::default(), self.current_config(), env, store, shutdown).await
+        run_node(&ProcessContext::default(), config, env, store, shutdown).await
     }
 
     /// Returns the node's configuration, updated for any address changes of this node and its seed nodes. A
     /// real operator would make the same edits.
     fn current_config(&self) -> Settings {
         let mut config = self.config.clone();
+        super::key_files::configure_changed_id_key(&mut config);
         let node = &mut config.node;
         let advertise = self.fault_layer.current_address(node.advertised_address());
         node.listen = advertise.replace(&self.name, "0.0.0.0");

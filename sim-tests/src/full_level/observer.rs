@@ -121,6 +121,7 @@ fn build_status_report(node: &SimNode, status: &GetStatusResponse) -> NodeStatus
         replica_id: status.node.as_ref().map_or(0, |member| member.replica_id),
         digests_by_partition: status.digests.iter().map(digest).collect(),
         record_count: status.sessions,
+        key_file_revision: status.keys.as_ref().map_or(0, |keys| keys.revision),
         future_dated_write_bytes: status.held_bytes,
         partitions_awaiting_handover_ack: status
             .handover

@@ -61,7 +61,7 @@ pub(super) struct SimulatedWorld {
     /// The latency that the network simulator currently adds to each delayed link.
     link_delays_ms: BTreeMap<DirectedLink, u64>,
     new_node_sender: mpsc::UnboundedSender<Arc<SimNode>>,
-    ca: ClusterCa,
+    pub(super) ca: ClusterCa,
     turmoil_sim: Sim<'static>,
 }
 
@@ -199,6 +199,7 @@ impl SimulatedWorld {
         let region_name = self.region_name(region_index);
         let mut config = node_config(&self.plan, &self.ca, (&name, &region_name), &bootstrap_node, &seeds)?;
         config.node.zone = self.plan.zone_name(id);
+        super::key_files::configure_initial_keys(&mut config, &self.plan, region_index == 0);
         if key == ClusterKeyChoice::FromOtherCluster {
             config.keys.cluster_key_file = self.ca.foreign_cluster_key_file();
         }

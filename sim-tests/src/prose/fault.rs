@@ -144,6 +144,7 @@ fn describe_disk_or_cluster_fault(fault: &Fault, names: &ClusterNames) -> String
                 names.region_name(*region)
             )
         }
+        Fault::KeyRotation => "the cluster, signing and disk keys are rotated".to_owned(),
         Fault::RollingRestart => "all nodes restart, one at a time".to_owned(),
         Fault::Overload { region } => {
             format!("{} is flooded with requests", names.region_name(*region))

@@ -13,6 +13,7 @@ mod drained_and_back;
 mod found;
 mod founder_loses_its_disk;
 mod hundred_nodes;
+mod key_rotation;
 mod late_save;
 mod login_after_restart;
 mod login_after_rotation;
@@ -156,6 +157,7 @@ pub const GENERATED_SCENARIOS: &[Scenario] = &[
     retired_behind_a_cut::SCENARIO,
     founder_loses_its_disk::SCENARIO,
     wrong_key::SCENARIO,
+    key_rotation::SCENARIO,
     most_nodes_move::SCENARIO,
     all_nodes_move::SCENARIO,
     returning_node::SCENARIO,
@@ -186,7 +188,9 @@ pub fn all_scenarios() -> impl Iterator<Item = &'static Scenario> {
 /// use `Core`.
 #[must_use]
 pub fn default_simulation_detail_level(name: &str) -> SimulationDetailLevel {
-    if name == late_save::SCENARIO.name || name.starts_with(REDIS_SCENARIO_PREFIX) {
+    if [late_save::SCENARIO.name, key_rotation::SCENARIO.name].contains(&name)
+        || name.starts_with(REDIS_SCENARIO_PREFIX)
+    {
         return SimulationDetailLevel::FullStack;
     }
     REGRESSIONS

@@ -49,5 +49,5 @@ scenario_tests! {
     token_of_a_refused_entry unsynced_write_made_twice use_behind_a_cut wait_for_what_is_over
     redis_late_commits redis_majority_crash redis_shutdown_across_cut_link redis_logins redis_weeks
     redis_shrinking_sets redis_marked_saves
-    redis_all_disks_fail redis_stalled_region waits_for_a_transfer wrong_key zone_lost
+    redis_all_disks_fail redis_stalled_region waits_for_a_transfer wrong_key zone_lost key_rotation
 }

@@ -1,7 +1,9 @@
 //! Dispatches a planned fault to its implementation.
 
 use super::active_fault::MaybeActiveFault;
-use super::{absence, address_change, disk, drain, fencing, membership, network, power, restore};
+use super::{
+    absence, address_change, disk, drain, fencing, key_rotation, membership, network, power, restore,
+};
 use crate::full_level::world::SimulatedWorld;
 use crate::internal::plan::Fault;
 use crate::run_error::SimulationAborted;
@@ -50,6 +52,7 @@ pub(super) fn inject_fault(
         | Fault::ClonedDisk { .. }
         | Fault::WrongKey { .. } => fencing::inject_illegitimate_node_fault(world, fault_index, fault)?,
         Fault::Restore { region } => restore::inject_backup_and_restore(world, usize::from(*region)),
+        Fault::KeyRotation => key_rotation::inject_key_rotation(world),
         Fault::LongAbsence { node } => absence::inject_return(world, *node),
         Fault::NodesMoved { nodes } => address_change::inject_address_change(world, nodes),
         Fault::Duplicate { .. } | Fault::Reorder { .. } | Fault::Poison { .. } => None,

@@ -7,6 +7,7 @@ mod disk;
 mod drain;
 mod fencing;
 mod inject;
+mod key_rotation;
 mod membership;
 mod network;
 mod power;

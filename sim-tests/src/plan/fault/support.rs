@@ -13,6 +13,7 @@ const FAULTS_UNSUPPORTED_IN_CORE_ONLY: &[(FaultClass, &str)] = &[
     (FaultClass::SlowLink, "the in-sync set, which excludes a slow node, is not simulated"),
     (FaultClass::BlockedPort, "requests between nodes need no connections"),
     (FaultClass::LongAbsence, "only Redis keys outlive their tombstones, and Redis is not simulated"),
+    (FaultClass::KeyRotation, "the nodes have no key files"),
 ];
 
 /// The fault classes that cannot be injected when whole nodes are simulated, each with the reason.

@@ -327,4 +327,6 @@ faults! {
         /// The node that is absent.
         node: NodeId = target_node("node"),
     };
+    /// The cluster, signing and disk keys are rotated. Nodes that restart after the second step also get another ID key.
+    KeyRotation "key_rotation" "key rotation";
 }

@@ -70,6 +70,15 @@ pub(super) fn generate_faults(
         let fault = fault_parameters::generate_fault(rng, FaultClass::LongAbsence, shape);
         faults.push(PlannedFault { start_at_ms: 0, lasts_ms: rng.sample_uniform(1_000, 5_000), fault });
     }
+    // A rotation waits for all nodes at each step, so it lasts for most of the run.
+    if level == SimulationDetailLevel::FullStack && rng.gen_bool_with_percent_chance(40) {
+        let start_at_ms = rng.sample_uniform(0, chaos_ms / 4);
+        faults.push(PlannedFault {
+            start_at_ms,
+            lasts_ms: chaos_ms - start_at_ms - 1,
+            fault: Fault::KeyRotation,
+        });
+    }
     faults.sort_by_key(|planned| planned.start_at_ms);
     faults
 }
@@ -131,10 +140,10 @@ fn pick_fault_class_weights(rng: &mut PlanRng, level: SimulationDetailLevel) -> 
     let enabled_percent = rng.pick_or(&[15, 30, 30, 60], 30);
     let enabled_percent =
         if level == SimulationDetailLevel::FullStack { enabled_percent.max(30) } else { enabled_percent };
-    let possible = FaultClass::ALL
-        .iter()
-        .copied()
-        .filter(|class| is_fault_supported(level, *class) && *class != FaultClass::LongAbsence);
+    let possible = FaultClass::ALL.iter().copied().filter(|class| {
+        is_fault_supported(level, *class)
+            && !matches!(class, FaultClass::LongAbsence | FaultClass::KeyRotation)
+    });
     let mut classes: Vec<(FaultClass, u64)> = possible
         .map(|class| {
             let weight = rng.sample_log_uniform(2, 12);
