@@ -36,7 +36,7 @@ pub(crate) struct PrepareClusterFilesArgs {
     /// Issue a certificate for an additional client, such as a forwarder; repeatable.
     #[arg(long = "client", value_name = "NAME")]
     pub(crate) clients: Vec<String>,
-    /// Issue new certificates for all existing nodes and clients.
+    /// Issue new certificates for all existing nodes and clients, and keep the old ones in DIR/replaced.
     #[arg(long)]
     pub(crate) renew: bool,
     /// Validity period of node and client certificates, in days.

@@ -14,6 +14,7 @@ use super::node_config::{render_http_sections, render_node_config};
 use super::options::NodeOptions;
 use super::{Changes, ClusterSpec, NodeSpec, api_key};
 use crate::args::PrepareClusterFilesArgs;
+use crate::time_format::format_file_timestamp;
 
 /// The names of the clients that get a certificate. `operator` is separate because nodes reserve connections
 /// for that name, so it can connect even when applications have reached the connection limit.
@@ -82,6 +83,7 @@ impl ClusterFilesOutputDir {
                 cluster.certificate_names.iter().map(String::as_str).filter(|name| *name != node.host()),
             );
             let pair = ca.issue_node_cert(&cluster.cluster_id, &node.region, &node.name, &hosts, validity)?;
+            self.keep_replaced_certificate(&dir.join("tls/node.pem"), "nodes", &node.name)?;
             pair.write_pem_files(&dir.join("tls/node.pem"), &dir.join("tls/node.key"))?;
             write_private_file(&dir.join("tls/ca.pem"), ca.cert_pem())?;
         }
@@ -110,6 +112,7 @@ impl ClusterFilesOutputDir {
             }
             create_private_dir(&dir)?;
             let pair = ca.issue_client_cert(&cluster.cluster_id, client, validity)?;
+            self.keep_replaced_certificate(&dir.join("client.pem"), "clients", client)?;
             pair.write_pem_files(&dir.join("client.pem"), &dir.join("client.key"))?;
             write_private_file(&dir.join("ca.pem"), ca.cert_pem())?;
         }
@@ -122,6 +125,20 @@ impl ClusterFilesOutputDir {
         // Write `cluster.toml` last, so that repeating an interrupted run writes all of its files again.
         let text = toml::to_string(cluster).map_err(|error| CliError::Other(error.to_string()))?;
         write_private_file(&self.dir.join("cluster.toml"), &text)
+    }
+
+    /// Copies a certificate, if it exists, to `replaced/KIND/NAME`. It stays valid, so it may have to be revoked.
+    fn keep_replaced_certificate(&self, path: &Path, kind: &str, name: &str) -> Result<(), CliError> {
+        let certificate = match fs::read(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            read => read.map_err(|error| CliError::from_file_error("cannot read", path, error))?,
+        };
+        let dir = self.dir.join("replaced").join(kind).join(name);
+        create_private_dir(&dir)?;
+        // The hash separates renewals within one second.
+        let hash = blake3::hash(&certificate).to_hex();
+        let copy = dir.join(format!("{}-{}.pem", format_file_timestamp(host::now_unix_ms()), &hash[..8]));
+        fs::write(&copy, certificate).map_err(|error| CliError::from_file_error("cannot write", &copy, error))
     }
 
     /// Returns whether a node's configuration, as an earlier release generated it, refers to systemd's copy of

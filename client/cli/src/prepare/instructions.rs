@@ -51,6 +51,12 @@ pub(super) fn print(
             "the Node.js and Python packages need the HTTP port; to enable it, run `sojourn prepare {dir} --http`"
         ));
     }
+    if args.renew && changes.added.len() < cluster.nodes.len() {
+        output.print_note(format!(
+            "the replaced certificates are in {dir}/replaced, and stay valid until they expire or you run `sojourn \
+             certificate revoke`"
+        ));
+    }
     if changes.added.len() == cluster.nodes.len() {
         output.print_line("");
         output.print_line("Then start sojournd on each machine, in any order, and run:");
