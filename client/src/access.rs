@@ -1,4 +1,5 @@
-//! Client methods for the access service, which manages the cluster's API keys, grants and Redis rules.
+//! Client methods for the access service, which manages the cluster's API keys, grants, revoked certificates
+//! and Redis rules.
 
 use sojourn_proto::access::v1 as pb;
 use sojourn_proto::access::v1::access_service_client::AccessServiceClient;
@@ -33,6 +34,8 @@ methods! {
     revoke_api_key: RevokeApiKeyRequest -> ChangeResponse;
     /// Lists the cluster's API keys, and those in the responding node's file.
     list_api_keys: ListApiKeysRequest -> ListApiKeysResponse;
+    /// Lists the revoked certificates, and those of the nodes, as the responding node knows them.
+    list_certificates: ListCertificatesRequest -> ListCertificatesResponse;
     /// Replaces all of a client's grants.
     set_grants: SetGrantsRequest -> ChangeResponse;
     /// Lists the grants that are in effect on the responding node.
@@ -45,4 +48,38 @@ methods! {
     export_access_rules: ExportAccessRulesRequest -> AccessRulesSnapshot;
     /// Merges exported access rules into the cluster.
     import_access_rules: AccessRulesSnapshot -> ImportAccessRulesResponse;
+}
+
+impl Client {
+    /// Revokes certificates of a node or a client permanently. The request does not go to that node, unless it is the only one.
+    ///
+    /// # Errors
+    /// Fails if the request is invalid or denied, or if no node responds within `request_timeout_ms`.
+    pub async fn revoke_certificate(
+        &self,
+        request: pb::RevokeCertificateRequest,
+    ) -> Result<pb::ChangeResponse, Error> {
+        let rpc = |channel, request| async move {
+            let response = AccessServiceClient::new(channel).revoke_certificate(request).await;
+            response.map_err(|status| skip_older_node(status, "certificate revocation"))
+        };
+        // A stolen node could confirm the revocation without applying it.
+        let distrusted = request.node.clone();
+        self.send_to_responsive_node_except(
+            Some(&distrusted),
+            request,
+            self.request_settings(None, true),
+            rpc,
+        )
+        .await
+    }
+
+    /// Like [`Self::list_certificates`], for the node at `address` (`host:port`). The request is not retried.
+    ///
+    /// # Errors
+    /// Fails if the request is denied, or if the node does not respond within `request_timeout_ms`.
+    pub async fn list_certificates_at(&self, address: &str) -> Result<pb::ListCertificatesResponse, Error> {
+        let mut node = AccessServiceClient::new(self.inner.channel_for_address(address));
+        self.await_with_request_timeout(node.list_certificates(pb::ListCertificatesRequest {})).await
+    }
 }

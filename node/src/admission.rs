@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use sojourn_base::internal::CertificateInfo;
 use sojourn_base::security::PeerIdentity;
 use sojourn_base::status::Failure;
 use sojourn_base::transport::{AdmissionPolicy, ClientBufferBudget, ConnectionMemoryAccount};
@@ -44,6 +45,10 @@ impl AdmissionPolicy for GrpcAdmissionControl {
         let timeout = timeout_from_headers(headers);
         let service = self.service.clone();
         Some(Box::pin(async move { service.wait_for_turn(lane, timeout).await }))
+    }
+
+    fn report_revoked_certificate(&self, certificate: &CertificateInfo, path: &str) {
+        self.access_control.audit_revoked_certificate(certificate, path);
     }
 
     fn connections_max(&self, caller: &PeerIdentity) -> Option<u32> {

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use sojourn_base::env::Environment;
 pub use sojourn_base::internal::{
-    KeyFile, KeyKind, KeyState, RotationStep, describe_build, set_commit, version_and_commit,
+    KeyFile, KeyKind, KeyState, RevocationSet, RotationStep, describe_build, set_commit, timestamped_serial,
+    version_and_commit,
 };
 use sojourn_config::internal::Settings;
 pub use sojourn_model::internal as model;

@@ -34,6 +34,7 @@ mod readiness;
 pub mod recover;
 mod recovery_request;
 mod reload;
+mod revocations;
 pub mod run;
 mod run_error;
 mod running_binary;

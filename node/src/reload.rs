@@ -191,6 +191,9 @@ impl CredentialReloader {
         let node = &self.config.node;
         let renewed =
             NodeTls::load(&self.config.tls, &node.cluster_id, &node.identity(), self.env.clock.clone())?;
+        if self.tls.registry().is_revoked(&renewed.own_certificate()) {
+            return Err(sojourn_base::internal::CERTIFICATE_REVOKED_MESSAGE.into());
+        }
         self.tls.replace_certificates(&renewed);
         self.digests.lock().set_trust(&renewed);
         if let Some(certificate) = &self.operations_certificate

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::FusedFuture;
+use futures::future::{FusedFuture, join};
 use parking_lot::Mutex;
 use sojourn_base::env::Environment;
 use sojourn_base::security::{ClusterKey, NodeTls, PasswordStore, ServerCertificate};
@@ -20,7 +20,7 @@ use sojourn_config::internal::Settings;
 use sojourn_grpc::internal::GrpcApiInputs;
 use sojourn_grpc::{GrpcApi, Metrics, StreamShutdown, TokenEndpoints};
 use sojourn_http::internal::HttpServerInputs;
-use sojourn_membership::internal::{RecordInputs, start_membership_service};
+use sojourn_membership::internal::{JoinObserver, RecordInputs, start_membership_service};
 use sojourn_membership::{LocalNode, MembershipHandle, StartupService};
 use sojourn_redis::{RedisListener, RedisServer, RedisServerDependencies};
 use sojourn_replication::Replication;
@@ -46,7 +46,7 @@ use crate::setting_digests::SettingDigests;
 
 pub use crate::compat::run::*;
 
-use crate::{cluster_record, http_port, old_snapshot};
+use crate::{cluster_record, http_port, old_snapshot, revocations};
 
 /// How long to wait during shutdown for idle connections to close.
 const IDLE_CONNECTION_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -113,6 +113,7 @@ pub(crate) async fn run_with_resources(
     let cluster_id = &config.node.cluster_id;
     let identity = config.node.identity();
     let tls = NodeTls::load(&config.tls, cluster_id, &identity, env.clock.clone())?;
+    let revocation_changes = revocations::load(&*store, tls.registry())?;
     let listener = env.network.listen(&config.node.listen).await.map_err(|error| RunError::Listen {
         address: config.node.listen.clone(),
         detail: error.to_string(),
@@ -155,7 +156,8 @@ pub(crate) async fn run_with_resources(
             None => start.await,
         }
     };
-    let routes = startup_routes(Routes::new(startup_service.service()), env.spawn.clone());
+    let routes = Routes::new(startup_service.service()).add_service(revocations::service(tls.registry()));
+    let routes = startup_routes(routes, env.spawn.clone());
     tokio::pin!(shutdown);
     let node = tokio::select! {
         started = serve_until_future_completes(&listener, tls.clone(), routes, &config.transport, &env, start) => started?,
@@ -214,6 +216,8 @@ pub(crate) async fn run_with_resources(
         let enforce = budget.enforce(node.engine.clone());
         env.spawn.spawn_worker_until("run.memory", &node.stream_shutdown.stopping, enforce);
     }
+    let save = revocations::save_changes(revocation_changes, store.clone(), env.spawn.clone());
+    env.spawn.spawn_worker_until("run.revocations", &node.stream_shutdown.stopping, save);
     let reloader = CredentialReloader {
         config: config.clone(),
         env: env.clone(),
@@ -256,21 +260,14 @@ pub(crate) async fn run_with_resources(
     }
     let close = node.stream_shutdown.closing.clone().cancelled_owned();
     let limits = &config.transport;
+    let routes = node.grpc_routes(access_control.clone()).add_service(revocations::service(tls.registry()));
     let admission = Arc::new(GrpcAdmissionControl {
         service: node.grpc_api.request_service().clone(),
         membership: node.membership_handle.watch(),
         access_control,
         client_buffer_budget,
     });
-    let server = serve_with_admission_policy(
-        Box::new(listener),
-        tls,
-        node.grpc_routes(),
-        limits,
-        &env,
-        admission,
-        close,
-    );
+    let server = serve_with_admission_policy(Box::new(listener), tls, routes, limits, &env, admission, close);
     let drain_timeout = Duration::from_millis(config.api.drain_timeout_ms);
     let shutdown = async {
         shutdown.await;
@@ -438,7 +435,10 @@ impl RunningNode {
             limits: config.session.clone(),
             ..config.engine.to_config()
         };
-        let engine = open_engine(store.clone(), engine_config, env.clone()).await?;
+        let fetch_revocations =
+            revocations::fetch_from_peers(tls.registry(), &membership_handle, &*peer_channels);
+        let engine =
+            join(open_engine(store.clone(), engine_config, env.clone()), fetch_revocations).await.0?;
         engine.set_replica_id(membership_handle.replica_id());
         if config.engine.log_disk_bytes_max.is_none() {
             engine.allow_log_growth();
@@ -520,10 +520,12 @@ impl RunningNode {
         })
     }
 
-    fn grpc_routes(&self) -> Routes {
+    fn grpc_routes(&self, access_control: Arc<AccessControl>) -> Routes {
+        let audit_join: JoinObserver =
+            Box::new(move |certificate, rejection| access_control.audit_join(certificate, rejection));
         self.grpc_api
             .routes()
-            .add_service(self.membership_handle.service())
+            .add_service(self.membership_handle.service_with_join_observer(Some(audit_join)))
             .add_service(self.grpc_api.settings_service())
             .add_service(self.replication.log_service(self.engine.clone()))
             .add_service(self.replication.redis_peer_service())

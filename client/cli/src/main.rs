@@ -108,6 +108,9 @@ async fn run_command(cli: Cli, selector: Option<ClusterSelector>, output: &Outpu
         Command::Watch(args) => commands::watch::run(&resolve_target()?, args, output).await,
         Command::Access(command) => commands::access::run(resolve_target, command, output).await,
         Command::ApiKey(args) => commands::api_key::run(&cluster_selection, selector, args, output).await,
+        Command::Certificate(command) => {
+            commands::certificate::run(&resolve_target()?, command, output).await
+        }
         Command::RedisRule(command) => commands::redis_rule::run(&resolve_target()?, command, output).await,
         Command::Audit(command) => commands::audit::run(command, output),
         Command::Keys(command) => keys::run(&resolve_target()?, command, output).await,

@@ -1,5 +1,6 @@
 //! Fetches the partition layout at startup, and keeps it up to date in the background.
 
+use std::cmp::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -191,8 +192,15 @@ impl LayoutWatcher {
 /// without nodes is always ignored.
 fn install_layout(inner: &ClientInner, layout: &Layout, all_nodes_unreachable: bool) {
     let current: Arc<RoutingSnapshot> = inner.routes();
-    let is_newer =
-        (layout.version, layout.epoch) > (current.table.layout_version, current.table.layout_raft_index);
+    let is_newer = match (layout.version, layout.epoch)
+        .cmp(&(current.table.layout_version, current.table.layout_raft_index))
+    {
+        // Revoking or replacing a node's certificate changes only the list of nodes.
+        Ordering::Equal => {
+            layout.nodes.iter().map(|node| &node.name).ne(current.table.nodes.iter().map(|node| &node.name))
+        }
+        order => order.is_gt(),
+    };
     if layout.nodes.is_empty() || !is_newer && !all_nodes_unreachable {
         return;
     }

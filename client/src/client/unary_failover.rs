@@ -43,8 +43,26 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>> + Send,
     {
+        self.send_to_responsive_node_except(None, payload, settings, rpc).await
+    }
+
+    /// Like [`Self::send_to_responsive_node`], but skips the node named `avoided` if there is another.
+    pub(crate) async fn send_to_responsive_node_except<Payload: Clone + Send, T: Send, F>(
+        &self,
+        avoided: Option<&str>,
+        payload: Payload,
+        settings: RequestSettings,
+        rpc: impl Fn(Channel, Request<Payload>) -> F + Send,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<Response<T>, Status>> + Send,
+    {
         let client = &*self.inner;
-        let untried = client.nodes_for_unary_request(RouteTarget::AnyNode);
+        let mut untried = client.nodes_for_unary_request(RouteTarget::AnyNode);
+        let is_allowed = |node: &Arc<NodeConnectionPool>| avoided != Some(node.identity.name.as_str());
+        if untried.iter().any(is_allowed) {
+            untried.retain(is_allowed);
+        }
         let deadline = settings.deadline;
         let mut request =
             UnaryRequest { client, untried, probe: Probe::BeforeSending, deadline, payload, rpc };

@@ -248,6 +248,18 @@ async fn routes_requests_by_new_layout() {
 }
 
 #[tokio::test]
+async fn stops_routing_to_a_node_that_the_same_layout_version_omits() {
+    let (cluster, client, id) = start().await;
+    cluster.publish_layout(1, &["us-1", "eu-2"]);
+    let followed = async {
+        while cluster.received_requests("eu-2").is_empty() {
+            client.get("shop", &id).await.unwrap();
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(10), followed).await.unwrap();
+}
+
+#[tokio::test]
 async fn connects_through_custom_connector() {
     let cluster = Cluster::start(&NODES);
     let environment = Environment::real().with_connector(cluster.connector());

@@ -2,13 +2,16 @@
 
 use std::path::Path;
 
+use rand::Rng;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, SanType,
 };
+use sojourn_node::internal::timestamped_serial;
 use time::OffsetDateTime;
 
 use crate::error::CliError;
+use crate::host;
 use crate::private_files::write_private_file;
 
 /// The period in which a certificate is valid.
@@ -122,6 +125,7 @@ impl CertificateAuthority {
 
     fn generate_key_and_sign(&self, mut params: CertificateParams) -> Result<CertAndKey, CliError> {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.serial_number = Some(timestamped_serial(host::now_unix_ms(), host::new_rng().random()).into());
         params.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate().map_err(rcgen_error_to_cli_error)?;
         let cert_pem = params.signed_by(&key, &self.issuer).map_err(rcgen_error_to_cli_error)?.pem();

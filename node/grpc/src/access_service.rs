@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use sojourn_base::transport::PeerConnection;
 use sojourn_proto::access::v1 as pb;
 use sojourn_proto::access::v1::access_service_server::AccessService;
 use sojourn_service::access::Caller;
@@ -20,9 +21,9 @@ pub(super) struct AccessServiceImpl {
     pub(super) rules: Arc<AccessRuleService>,
 }
 
-/// Generates the methods. Each needs its role in all namespaces.
+/// Generates the methods. Each needs its role in all namespaces. A name in parentheses passes the caller's certificate.
 macro_rules! unary {
-    ($($name:literal $method:ident: $request:ident -> $response:ident;)*) => {
+    ($($name:literal $method:ident $(($certificate:ident))?: $request:ident -> $response:ident;)*) => {
         $(impl RequiresGrant for pb::$request {
             fn authorize(&self, caller: &Caller) -> Result<RequestPermit<'static>, Failure> {
                 let method = const { Method::grpc(concat!("/sojourn.access.v1.AccessService/", $name)) };
@@ -36,7 +37,8 @@ macro_rules! unary {
                 let (metadata, extensions, message) = request.into_parts();
                 let timeout = timeout::request_timeout(&metadata)?;
                 let permit = self.handler.authorize(&extensions, &message)?;
-                self.rules.$method(&permit, message, timeout).await.map(Response::new).map_err(Failure::into_status)
+                $(let $certificate = extensions.get().and_then(PeerConnection::certificate);)?
+                self.rules.$method(&permit, $($certificate,)? message, timeout).await.map(Response::new).map_err(Failure::into_status)
             })*
         }
     };
@@ -46,6 +48,8 @@ unary! {
     "CreateApiKey" create_api_key: CreateApiKeyRequest -> ChangeResponse;
     "RevokeApiKey" revoke_api_key: RevokeApiKeyRequest -> ChangeResponse;
     "ListApiKeys" list_api_keys: ListApiKeysRequest -> ListApiKeysResponse;
+    "RevokeCertificate" revoke_certificate(caller): RevokeCertificateRequest -> ChangeResponse;
+    "ListCertificates" list_certificates: ListCertificatesRequest -> ListCertificatesResponse;
     "SetGrants" set_grants: SetGrantsRequest -> ChangeResponse;
     "ListGrants" list_grants: ListGrantsRequest -> ListGrantsResponse;
     "SetRedisRule" set_redis_rule: SetRedisRuleRequest -> ChangeResponse;

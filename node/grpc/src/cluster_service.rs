@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::Stream;
 use futures::stream::StreamExt;
+use sojourn_base::internal::CertificateRegistry;
 use sojourn_base::security::NodeTls;
 use sojourn_base::telemetry::{LATENCY_BUCKET_BOUNDS_US, LoggingHandle};
 use sojourn_membership::{Membership, MembershipHandle, Node, NodeState};
@@ -240,7 +241,7 @@ impl ClusterService for ClusterServiceImpl {
 
     async fn get_layout(&self, _: Request<pb::GetLayoutRequest>) -> Result<Response<pb::Layout>, Status> {
         let router = &self.handler.coordinator.router;
-        let mut response = Response::new(encode_layout(&router.membership()));
+        let mut response = Response::new(encode_layout(&router.membership(), self.tls.registry()));
         if let Ok(region) = router.local_region().parse() {
             response.metadata_mut().insert(sojourn_proto::metadata::REGION, region);
         }
@@ -252,25 +253,26 @@ impl ClusterService for ClusterServiceImpl {
         _: Request<pb::WatchLayoutRequest>,
     ) -> Result<Response<Self::WatchLayoutStream>, Status> {
         let mut last = None;
-        let changes = WatchStream::new(self.handler.coordinator.router.membership_watch()).filter_map(
-            move |membership| {
-                let layout = encode_layout(&membership);
-                let addresses = layout.nodes.iter().map(|node| (node.replica_id, node.address.clone()));
-                let addresses: Vec<(u32, String)> = addresses.collect();
-                // Compare both the addresses and the epoch. A node announces its new address before Raft
-                // commits it, and clients use the epoch to decide which layout is newer.
-                let versions = (layout.version, layout.next_version, layout.epoch);
-                let current = (versions, layout.unsynced_replica_ids.clone(), addresses);
-                let changed = last.as_ref() != Some(&current);
-                last = Some(current);
-                std::future::ready(changed.then_some(Ok(layout)))
-            },
-        );
-        // Resend the current layout as the keepalive message. Clients ignore a layout that they already have.
-        let latest = self.handler.clone();
-        let changes = with_keepalive_messages(changes, KEEPALIVE_INTERVAL, move || {
-            Ok(encode_layout(&latest.coordinator.router.membership()))
+        let handler = self.handler.clone();
+        let registry = self.tls.registry().clone();
+        let memberships = WatchStream::new(handler.coordinator.router.membership_watch()).map(drop);
+        let revocations = WatchStream::from_changes(registry.watch()).map(drop);
+        let current_layout = move || encode_layout(&handler.coordinator.router.membership(), &registry);
+        let latest_layout = current_layout.clone();
+        let changes = futures::stream::select(memberships, revocations).filter_map(move |()| {
+            let layout = current_layout();
+            let addresses = layout.nodes.iter().map(|node| (node.replica_id, node.address.clone()));
+            let addresses: Vec<(u32, String)> = addresses.collect();
+            // Compare both the addresses and the epoch. A node announces its new address before Raft
+            // commits it, and clients use the epoch to decide which layout is newer.
+            let versions = (layout.version, layout.next_version, layout.epoch);
+            let current = (versions, layout.unsynced_replica_ids.clone(), addresses);
+            let changed = last.as_ref() != Some(&current);
+            last = Some(current);
+            std::future::ready(changed.then_some(Ok(layout)))
         });
+        // Resend the current layout as the keepalive message. Clients ignore a layout that they already have.
+        let changes = with_keepalive_messages(changes, KEEPALIVE_INTERVAL, move || Ok(latest_layout()));
         let until_stopped = changes.take_until(self.shutdown_token.clone().cancelled_owned());
         Ok(Response::new(Box::pin(until_stopped)))
     }
@@ -345,13 +347,21 @@ fn replica_ids_still_copying_data(membership: &Membership) -> Vec<u32> {
     next.flat_map(|next| &next.unsynced).map(|replica| replica.0.into()).collect()
 }
 
-fn encode_layout(membership: &Membership) -> pb::Layout {
+/// Omits revoked nodes, because their removal needs a Raft majority, and clients must stop using them before that.
+fn encode_layout(membership: &Membership, certificates: &CertificateRegistry) -> pb::Layout {
+    let revoked = membership.nodes.values().filter(|node| certificates.is_node_revoked(&node.name));
+    let revoked: BTreeSet<ReplicaId> = revoked.map(|node| node.replica).collect();
     let regions = membership.layout.replicas_per_session_partition().flat_map(BTreeMap::values);
     let serving: BTreeSet<ReplicaId> = regions.flatten().copied().collect();
     // A draining node stays in the list while the current layout still assigns it a partition.
     let serves_requests = |node: &&Node| node.state == NodeState::Active || serving.contains(&node.replica);
     let replicas = |regions: &sojourn_model::placement::RegionReplicas| pb::PartitionReplicas {
-        replica_ids: regions.values().flatten().map(|replica| replica.0.into()).collect(),
+        replica_ids: regions
+            .values()
+            .flatten()
+            .filter(|replica| !revoked.contains(replica))
+            .map(|replica| replica.0.into())
+            .collect(),
     };
     pb::Layout {
         version: membership.layout.version,
@@ -360,6 +370,7 @@ fn encode_layout(membership: &Membership) -> pb::Layout {
             .nodes
             .values()
             .filter(serves_requests)
+            .filter(|node| !revoked.contains(&node.replica))
             .map(|node| encode_member(node, membership))
             .collect(),
         partitions: membership.layout.replicas_per_session_partition().map(replicas).collect(),

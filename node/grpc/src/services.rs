@@ -173,7 +173,12 @@ impl GrpcApi {
             &parts.id_keys,
         );
         let service = Arc::new(service);
-        let access_rules = AccessRuleService::start(service.clone(), parts.access.clone(), &parts.key_secret);
+        let access_rules = AccessRuleService::start(
+            service.clone(),
+            parts.access.clone(),
+            parts.tls.clone(),
+            &parts.key_secret,
+        );
         let readiness = ReadinessMonitor::start(
             coordinator.clone(),
             parts.replication.clone(),

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::cluster_record::RecordInputs;
 use super::core::MembershipCore;
-use super::service::MembershipServiceImpl;
+use super::service::{JoinObserver, MembershipServiceImpl};
 use super::{
     ChangeOutcome, LocalNode, Membership, MembershipChange, MembershipConfig, MembershipError,
     MembershipWatch, StartupService, start,
@@ -171,10 +171,23 @@ impl MembershipHandle {
     /// extension.
     #[must_use]
     pub fn service(&self) -> MembershipServiceServer<MembershipServiceImpl> {
+        self.service_with_join_observer(None)
+    }
+
+    /// Unstable. Like [`Self::service`], but reports the outcome of each join request.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn service_with_join_observer(
+        &self,
+        join_observer: Option<JoinObserver>,
+    ) -> MembershipServiceServer<MembershipServiceImpl> {
         let bytes_max = self.membership_core.config.message_bytes_max;
-        MembershipServiceServer::new(MembershipServiceImpl { core: self.membership_core.clone() })
-            .max_decoding_message_size(bytes_max)
-            .max_encoding_message_size(bytes_max)
+        MembershipServiceServer::new(MembershipServiceImpl {
+            core: self.membership_core.clone(),
+            join_observer,
+        })
+        .max_decoding_message_size(bytes_max)
+        .max_encoding_message_size(bytes_max)
     }
 
     /// Stops Raft and the background tasks. The node remains a member of the cluster and can restart later.

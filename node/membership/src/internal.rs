@@ -3,4 +3,5 @@
 pub use crate::cluster_record::{
     AddIndexKeysError, ClusterRecord, FinalizeError, MinorityPolicy, RecordInputs,
 };
+pub use crate::service::JoinObserver;
 pub use crate::start::start_membership_service;

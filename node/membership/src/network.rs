@@ -12,6 +12,7 @@ use openraft::raft::{
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use sojourn_base::internal::CERTIFICATE_REVOKED_MESSAGE;
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::membership::v1::RaftRequest;
 use tonic::Status;
@@ -85,11 +86,21 @@ impl RaftClient {
         let response = self.send_payload(method, payload, option.hard_ttl()).await;
         let response = response.map_err(|status| {
             self.factory.stop_if_removed(&status);
+            self.stop_if_revoked(&status);
             unreachable(&RaftRequestError(status.message().to_owned()))
         })?;
         let response: Result<Reply, RaftError<u64, E>> = disk::decode_json(&response)
             .map_err(|error| unreachable(&RaftRequestError(error.to_string())))?;
         response.map_err(|error| RPCError::RemoteError(RemoteError::new(self.target_raft_id, error)))
+    }
+
+    /// Stops this node if its certificate was revoked. It would otherwise serve clients as if it were partitioned.
+    fn stop_if_revoked(&self, status: &Status) {
+        if status.message() == CERTIFICATE_REVOKED_MESSAGE {
+            let peer = self.current_destination_peer().address;
+            let error = MembershipError::RefusedByPeer { peer, detail: status.message().to_owned() };
+            self.factory.fatal_error_sender.send_replace(Some(error));
+        }
     }
 
     async fn send_payload(

@@ -10,6 +10,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sojourn_base::internal::CERTIFICATE_REVOKED_MESSAGE;
+
 use super::announce::try_register_local_node;
 use super::core::MembershipCore;
 use super::{ChangeRejection, JoinCandidate, MembershipError, NodeState, RecoveryGeneration, join};
@@ -48,8 +50,8 @@ impl MembershipCore {
     }
 }
 
-/// Periodically asks other nodes whether this node was removed from the cluster, and stops the node if it
-/// was. Runs until then, or until the node shuts down.
+/// Periodically asks other nodes whether this node was removed from the cluster, or its certificate was
+/// revoked, and stops the node if so. Runs until then, or until the node shuts down.
 pub(super) async fn watch_for_local_node_removal(core: Arc<MembershipCore>, candidate: JoinCandidate) {
     let check_interval =
         Duration::from_millis(core.config.election_timeout_ms_max) * CHECK_INTERVAL_IN_ELECTION_TIMEOUTS;
@@ -66,9 +68,16 @@ pub(super) async fn watch_for_local_node_removal(core: Arc<MembershipCore>, cand
         } else {
             try_register_local_node(&core, &candidate).await.map(drop)
         };
-        if let Err(MembershipError::Refused(ChangeRejection::Removed { replica })) = outcome {
-            core.fatal_error_sender.send_replace(Some(MembershipError::Removed { replica }));
-            return;
-        }
+        let error = match outcome {
+            Err(MembershipError::Refused(ChangeRejection::Removed { replica })) => {
+                MembershipError::Removed { replica }
+            }
+            Err(MembershipError::RefusedByPeer { peer, detail }) if detail == CERTIFICATE_REVOKED_MESSAGE => {
+                MembershipError::RefusedByPeer { peer, detail }
+            }
+            _ => continue,
+        };
+        core.fatal_error_sender.send_replace(Some(error));
+        return;
     }
 }

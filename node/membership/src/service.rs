@@ -7,7 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use sojourn_base::internal::CertificateInfo;
 use sojourn_base::security::{KeyFingerprint, PeerIdentity};
+use sojourn_base::status::Reason;
+use sojourn_base::transport::PeerConnection;
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::membership::v1::membership_service_server::MembershipService;
 use sojourn_proto::membership::v1::{
@@ -32,50 +35,29 @@ const DATA_DIRECTORY_ID_BYTES: usize = 16;
 /// address exchanges and Raft messages.
 pub struct MembershipServiceImpl {
     pub(super) core: Arc<MembershipCore>,
+    pub(super) join_observer: Option<JoinObserver>,
 }
+
+/// Receives the certificate of each join request, and the reason if the request failed.
+pub type JoinObserver = Box<dyn Fn(&CertificateInfo, Option<Reason>) + Send + Sync>;
 
 #[async_trait]
 impl MembershipService for MembershipServiceImpl {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        let (name, region) = authenticate_node(&request)?;
-        let request = request.into_inner();
-        self.check_cluster_id(&request.cluster_id)?;
-        if (name, region) != (request.name.clone(), request.region.clone()) {
-            return Err(Status::permission_denied(
-                "a node can join only with the name and region in its certificate",
-            ));
+        let certificate = request.extensions().get().and_then(PeerConnection::certificate).cloned();
+        let store_id = encode_hex(&request.get_ref().store_id);
+        let is_member = |node: &Node| node.store_id == store_id && node.state != NodeState::Removed;
+        let was_member = self.core.membership_watch.borrow().nodes.values().any(is_member);
+        let result = self.admit(request).await;
+        let rejection = result.as_ref().err().map(rejection_reason);
+        // A member that has no leader repeats this request, to learn whether it was removed.
+        let is_routine = was_member && rejection == Some(Reason::NoMajority);
+        if let Some((observer, certificate)) =
+            self.join_observer.as_ref().zip(certificate).filter(|_| !is_routine)
+        {
+            observer(&certificate, rejection);
         }
-        if request.store_id.len() != DATA_DIRECTORY_ID_BYTES {
-            return Err(Status::invalid_argument("store_id must be 16 bytes long"));
-        }
-        let candidate = JoinCandidate {
-            name: request.name,
-            region: request.region,
-            address: request.address,
-            weight: request.weight,
-            zone: request.zone,
-            store_id: encode_hex(&request.store_id),
-            keeps_weight: request.keeps_weight,
-        };
-        check_joining_node_not_removed(
-            &self.core.membership_watch.borrow(),
-            &candidate.store_id,
-            request.epoch,
-        )?;
-        self.check_cluster_key(&candidate, KeyFingerprint::from_bytes(&request.key_fingerprint))?;
-        self.check_release(&candidate, request.data_format)?;
-        self.check_key_file_revision(&candidate, request.key_file_revision)?;
-        // Use half of the request timeout, so that the joining node still receives the response if the
-        // cluster has no leader.
-        let timeout = Duration::from_millis(self.core.config.call_timeout_ms / 2);
-        let joined = self.core.propose_with_retries(timeout, &MembershipChange::Join(candidate)).await;
-        match joined.map_err(error_to_status)? {
-            ChangeOutcome::Joined { replica } => self.build_join_response(replica).await,
-            ChangeOutcome::Refused(refusal) => Err(change_rejection_to_grpc_status(&refusal)),
-            ChangeOutcome::Done => {
-                Err(Status::internal("the leader returned no result for the join request"))
-            }
-        }
+        result
     }
 
     async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
@@ -165,6 +147,48 @@ impl MembershipService for MembershipServiceImpl {
 }
 
 impl MembershipServiceImpl {
+    async fn admit(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
+        let (name, region) = authenticate_node(&request)?;
+        let request = request.into_inner();
+        self.check_cluster_id(&request.cluster_id)?;
+        if (name, region) != (request.name.clone(), request.region.clone()) {
+            return Err(Status::permission_denied(
+                "a node can join only with the name and region in its certificate",
+            ));
+        }
+        if request.store_id.len() != DATA_DIRECTORY_ID_BYTES {
+            return Err(Status::invalid_argument("store_id must be 16 bytes long"));
+        }
+        let candidate = JoinCandidate {
+            name: request.name,
+            region: request.region,
+            address: request.address,
+            weight: request.weight,
+            zone: request.zone,
+            store_id: encode_hex(&request.store_id),
+            keeps_weight: request.keeps_weight,
+        };
+        check_joining_node_not_removed(
+            &self.core.membership_watch.borrow(),
+            &candidate.store_id,
+            request.epoch,
+        )?;
+        self.check_cluster_key(&candidate, KeyFingerprint::from_bytes(&request.key_fingerprint))?;
+        self.check_release(&candidate, request.data_format)?;
+        self.check_key_file_revision(&candidate, request.key_file_revision)?;
+        // Use half of the request timeout, so that the joining node still receives the response if the
+        // cluster has no leader.
+        let timeout = Duration::from_millis(self.core.config.call_timeout_ms / 2);
+        let joined = self.core.propose_with_retries(timeout, &MembershipChange::Join(candidate)).await;
+        match joined.map_err(error_to_status)? {
+            ChangeOutcome::Joined { replica } => self.build_join_response(replica).await,
+            ChangeOutcome::Refused(refusal) => Err(change_rejection_to_grpc_status(&refusal)),
+            ChangeOutcome::Done => {
+                Err(Status::internal("the leader returned no result for the join request"))
+            }
+        }
+    }
+
     /// Authenticates the sender of a Raft request, passes the decoded payload to `handle`, and encodes the
     /// result.
     async fn handle_raft_request<Rpc, ReplyFuture>(
@@ -408,6 +432,15 @@ pub(super) fn change_rejection_to_grpc_status(refusal: &ChangeRejection) -> Stat
     };
     let details = disk::encode_json(refusal).unwrap_or_default();
     Status::with_details(code, refusal.to_string(), details.into())
+}
+
+fn rejection_reason(status: &Status) -> Reason {
+    match disk::decode_json(status.details()) {
+        Ok(ChangeRejection::Removed { .. }) => Reason::NodeRemoved,
+        Ok(ChangeRejection::WrongClusterKey { .. }) => Reason::ForeignClusterKey,
+        _ if status.code() == Code::Unavailable => Reason::NoMajority,
+        _ => Reason::NodeChangeRefused,
+    }
 }
 
 fn error_to_status(error: MembershipError) -> Status {

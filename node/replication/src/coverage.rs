@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sojourn_membership::Membership;
+use sojourn_membership::{Membership, Node};
 use sojourn_model::session::epoch::includes_all_writes;
 use sojourn_model::session::{Origin, Partition, ReplicaId, VersionVector};
 
@@ -62,6 +62,43 @@ impl Replication {
         is_wanted: impl Fn(&ReplicationStatusByRegion) -> bool,
         timeout: Duration,
     ) -> ReplicationStatusByRegion {
+        let count =
+            |membership: &Membership| self.context.count_replicas_with_writes(membership, partition, vector);
+        self.wait_for_count(count, is_wanted, timeout).await
+    }
+
+    /// Unstable. Waits up to `timeout` until all replicas have the writes in `vector`, except those of exempt nodes. The
+    /// result does not count those either.
+    #[doc(hidden)]
+    pub async fn wait_for_all_replicas_except(
+        &self,
+        partition: Partition,
+        vector: &VersionVector,
+        is_exempt: &(dyn Fn(&Node) -> bool + Sync),
+        timeout: Duration,
+    ) -> ReplicationStatusByRegion {
+        let count = |membership: &Membership| {
+            let mut layout = (*membership.layout).clone();
+            let replicas = membership.layout.replicas_for_writes(partition);
+            if let Some((current, all)) = layout.partitions.get_mut(usize::from(partition.0)).zip(replicas) {
+                current.clone_from(all);
+            }
+            layout.next = None;
+            layout.remove_nodes_from_replica_lists(|replica| {
+                membership.nodes.get(&replica).is_some_and(is_exempt)
+            });
+            let reduced = Membership { layout: layout.into(), ..membership.clone() };
+            self.context.count_replicas_with_writes(&reduced, partition, vector)
+        };
+        self.wait_for_count(count, |regions| regions.values().all(|region| region.complete), timeout).await
+    }
+
+    async fn wait_for_count(
+        &self,
+        count: impl Fn(&Membership) -> ReplicationStatusByRegion,
+        is_wanted: impl Fn(&ReplicationStatusByRegion) -> bool,
+        timeout: Duration,
+    ) -> ReplicationStatusByRegion {
         let mut membership = self.context.membership.clone();
         let coverage_reached = async {
             loop {
@@ -70,7 +107,7 @@ impl Replication {
                 // Register for the notification before checking, so that no update is missed in between.
                 changed.as_mut().enable();
                 let current = membership.borrow_and_update().clone();
-                if is_wanted(&self.context.count_replicas_with_writes(&current, partition, vector)) {
+                if is_wanted(&count(&current)) {
                     return;
                 }
                 tokio::select! {
@@ -81,7 +118,7 @@ impl Replication {
         };
         // A timeout is not an error: the caller gets the partial coverage.
         let _ = tokio::time::timeout(timeout, coverage_reached).await;
-        self.replication_status_by_region(partition, vector)
+        count(&self.context.membership())
     }
 
     /// Returns how recent this node's copy of `partition` is, by region. Each value is the last monotonic

@@ -6,5 +6,6 @@ pub use crate::store::encryption::StoreKeys;
 pub use crate::store::faulty_disk::{drop_cached_pages, is_device_error};
 pub use crate::store::format::{PREVIOUS_DATA_FORMAT, read_cluster_record, save_cluster_record};
 pub use crate::store::incremental::{BatchParts, PurgeProgress};
+pub use crate::store::revoked_certificates::{read_revoked_certificates, save_revoked_certificates};
 pub use crate::store::sled_store::full_disk::LOG_FREE_BYTES_MIN;
 pub use crate::store::space::DiskSpace;

@@ -14,8 +14,9 @@ const PACKAGES: [&str; 3] = ["session", "directory", "token"];
 /// Only nodes send these, in every run.
 const PEER_PACKAGES: [&str; 2] = ["membership", "replication"];
 /// The other RPCs that change no data. `SetLogFilter` changes only the logging of a process, which simulated nodes lack.
-const READ_ONLY_RPCS: [&str; 15] = [
+const READ_ONLY_RPCS: [&str; 16] = [
     "access.ListApiKeys",
+    "access.ListCertificates",
     "access.ListGrants",
     "access.ListRedisRules",
     "access.ExportAccessRules",

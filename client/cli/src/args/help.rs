@@ -16,7 +16,7 @@ pub(super) const COMMANDS_BY_HELP_HEADING: [(&str, &[&str]); 7] = [
     ("Monitoring", &["status", "doctor", "top", "members", "layout"]),
     ("Cluster management", &["prepare", "context", "node", "region", "upgrade", "size", "kubernetes"]),
     ("Backup and migration", &["backup", "restore", "namespace", "check", "import", "export"]),
-    ("Security", &["access", "api-key", "redis-rule", "audit", "keys"]),
+    ("Security", &["access", "api-key", "certificate", "redis-rule", "audit", "keys"]),
     ("Testing and shell setup", &["soak", "bench", "completions", "manual"]),
 ];
 

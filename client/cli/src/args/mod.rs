@@ -4,6 +4,7 @@ mod access_request;
 mod api_key;
 mod audit;
 mod backup;
+mod certificate;
 mod check;
 mod cluster;
 mod directory;
@@ -35,6 +36,7 @@ pub(crate) use self::access_request::{AccessChangeArgs, AccessRequestArgs};
 pub(crate) use self::api_key::{ApiKeyArgs, ApiKeyCommand};
 pub(crate) use self::audit::AuditCommand;
 pub(crate) use self::backup::{BackupArgs, RestoreArgs};
+pub(crate) use self::certificate::{CertificateCommand, RevokeCertificateArgs};
 pub(crate) use self::check::{CheckCommand, CheckRedisUsageArgs, SAMPLE_KEYS_DEFAULT};
 pub(crate) use self::cluster::{DemoArgs, LinkCommand, NodeCommand, NodeSelectionArgs, StatusArgs, UpArgs};
 pub(crate) use self::directory::{
@@ -138,6 +140,9 @@ pub(crate) enum Command {
     Access(AccessCommand),
     /// Create, list and revoke API keys for the HTTP port.
     ApiKey(ApiKeyArgs),
+    /// Revoke and list the certificates of nodes and clients.
+    #[command(subcommand)]
+    Certificate(CertificateCommand),
     /// Set and list the logout rules for Redis key prefixes.
     #[command(subcommand)]
     RedisRule(RedisRuleCommand),

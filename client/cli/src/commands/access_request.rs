@@ -3,7 +3,7 @@
 use serde_json::{Value as Json, json};
 use sojourn_client::Client;
 use sojourn_client::access_types::ChangeResponse;
-use sojourn_toolkit::cluster::{ClusterLocation, connect_to_region};
+use sojourn_toolkit::cluster::{ClusterLocation, ClusterState, connect_to_region};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
@@ -18,11 +18,14 @@ impl AccessRequestArgs {
 
 impl AccessChangeArgs {
     pub(super) async fn connect(&self, target: &ClusterLocation) -> Result<Client, CliError> {
-        let state = target.load_cluster_state().await?;
+        self.connect_to(&target.load_cluster_state().await?).await
+    }
+
+    pub(super) async fn connect_to(&self, state: &ClusterState) -> Result<Client, CliError> {
         for region in self.wait.iter().filter(|region| *region != ALL_REGIONS_KEYWORD) {
             state.ensure_region_exists(region)?;
         }
-        connect_to_region(&state, self.request.region.as_deref(), self.request.timeout).await
+        connect_to_region(state, self.request.region.as_deref(), self.request.timeout).await
     }
 
     /// Prints `result` with each region's status, and fails if an awaited region is pending.

@@ -6,6 +6,7 @@ pub(crate) mod api_key;
 mod api_key_file;
 pub(crate) mod archive;
 pub(crate) mod audit;
+pub(crate) mod certificate;
 pub(crate) mod completions;
 pub(crate) mod context;
 mod erasure;

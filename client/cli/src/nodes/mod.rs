@@ -262,6 +262,12 @@ async fn drain_and_remove(
         command.drain_and_wait_for_handover(&running).await?;
     }
     command.submit_change(&removal).await?;
+    for Member { name, .. } in nodes.iter().filter(|node| !snapshot.revoked_names.contains(&node.name)) {
+        command.output.print_note(format!(
+            "removal does not revoke the certificate of {name}, with which a node can join again; to revoke it, run \
+             `sojourn certificate revoke --node {name}`"
+        ));
+    }
     command.wait_for_rebalancing_and_verify(Some(&plan), &[]).await?;
     for node in nodes.iter().filter(|node| !running.contains(node)) {
         command.output.print_line(format!(

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use sojourn_client::Client;
+use sojourn_client::access_types::ListCertificatesRequest;
 use sojourn_client::cluster_types::{GetStatusResponse, Layout, Member, NodeState};
 use sojourn_toolkit::error::CliError;
 
@@ -14,6 +15,8 @@ pub(super) struct ClusterSnapshot {
     /// The status of each node that responded, including its partitions' content hashes and sizes, by replica
     /// ID.
     pub(super) statuses_by_replica_id: BTreeMap<u32, GetStatusResponse>,
+    /// The names of the nodes whose certificates are known to be revoked.
+    pub(super) revoked_names: BTreeSet<String>,
 }
 
 /// The amount of data in one or more partitions.
@@ -25,12 +28,18 @@ pub(super) struct DataSize {
 
 impl ClusterSnapshot {
     /// Fetches the member list, and then concurrently requests the status of every member that has not been
-    /// removed.
+    /// removed. A revoked node counts as unreachable, because it cannot hand over its data.
     pub(super) async fn fetch(client: &Client) -> Result<Self, CliError> {
         let members = client.members().await?.members;
-        let current_members = members.iter().filter(|member| member.state() != NodeState::Removed);
+        // Older releases have no revocations.
+        let certificates = client.list_certificates(ListCertificatesRequest {}).await.unwrap_or_default();
+        let revoked_names: BTreeSet<String> =
+            certificates.nodes.into_iter().filter(|it| it.revoked).map(|it| it.node).collect();
+        let current_members = members
+            .iter()
+            .filter(|member| member.state() != NodeState::Removed && !revoked_names.contains(&member.name));
         let statuses_by_replica_id = fetch_statuses(client, current_members, true).await;
-        Ok(Self { members, statuses_by_replica_id })
+        Ok(Self { members, statuses_by_replica_id, revoked_names })
     }
 
     /// Returns the member called `name` that has not been removed, or a usage error if there is none.

@@ -20,8 +20,11 @@ pub async fn connect_to_region(
         state.ensure_region_exists(region)?;
     }
     // List the region's own nodes first, so that the client gets the layout as that region sees it.
-    let (preferred, others): (Vec<&NodeEntry>, Vec<_>) =
-        state.nodes.iter().partition(|node| region.is_none_or(|region| node.region == region));
+    let (preferred, others): (Vec<&NodeEntry>, Vec<_>) = state
+        .nodes
+        .iter()
+        .filter(|node| !state.revoked_nodes.contains(&node.name))
+        .partition(|node| region.is_none_or(|region| node.region == region));
     let endpoints = preferred.into_iter().chain(others).map(|node| node.address.clone()).collect();
     connect_to_endpoints(state, endpoints, region, timeout).await
 }

@@ -91,12 +91,19 @@ async fn discover_remote_cluster(settings: &ConnectionSettings) -> Result<Cluste
     let config = ClientConfig::new(&settings.endpoints, &cluster_id, tls).request_timeout_ms(timeout_ms);
     let client = connect(config, settings.proxy_addresses(), settings.crl_file.as_deref()).await?;
     // Every client may read the layout. Only operators also see the members that are not in it, such as joining ones.
-    let members = match client.members().await {
-        Err(error) if error.details().is_some_and(|details| details.reason == "NOT_GRANTED") => {
-            client.layout().await?.nodes
-        }
+    let (members, layout) = tokio::join!(client.members(), client.layout());
+    let routable = layout.as_ref().map(|layout| layout.nodes.clone()).unwrap_or_default();
+    let members = match members {
+        Err(error) if error.details().is_some_and(|details| details.reason == "NOT_GRANTED") => layout?.nodes,
         listed => listed?.members,
     };
+    // The layout omits an active node only if its certificate is revoked.
+    let is_revoked = |member: &&Member| {
+        member.state() == NodeState::Active
+            && !routable.is_empty()
+            && routable.iter().all(|node| node.name != member.name)
+    };
+    let revoked_nodes = members.iter().filter(is_revoked).map(|member| member.name.clone()).collect();
     let current_members = members.into_iter().filter(|member| member.state() != NodeState::Removed);
     let mut nodes: Vec<NodeEntry> = current_members.map(node_entry_from_member).collect();
     nodes.sort_by(|one, other| (&one.region, &one.name).cmp(&(&other.region, &other.name)));
@@ -112,6 +119,7 @@ async fn discover_remote_cluster(settings: &ConnectionSettings) -> Result<Cluste
         control_socket: PathBuf::new(),
         proxy_addresses: settings.proxy_addresses().to_vec(),
         crl_file: settings.crl_file.clone(),
+        revoked_nodes,
     })
 }
 

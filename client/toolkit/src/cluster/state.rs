@@ -34,6 +34,9 @@ pub struct ClusterState {
     pub(super) proxy_addresses: Vec<String>,
     #[serde(skip)]
     pub(super) crl_file: Option<PathBuf>,
+    /// The members that must not be asked for the layout, because their certificates are revoked.
+    #[serde(skip)]
+    pub(super) revoked_nodes: Vec<String>,
 }
 
 /// The name, region and address of one node.
@@ -110,6 +113,7 @@ impl ClusterState {
             control_socket: dir.join("control.sock"),
             proxy_addresses: Vec::new(),
             crl_file: None,
+            revoked_nodes: Vec::new(),
         }
     }
 

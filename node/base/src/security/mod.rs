@@ -1,5 +1,6 @@
 //! Certificate identities, TLS configuration, passwords, and the cluster's secret keys.
 
+pub(crate) mod certificate;
 mod fingerprint;
 mod id_keys;
 pub mod identity;
@@ -8,6 +9,7 @@ pub(crate) mod key_file;
 pub mod keys;
 mod own_certificate;
 mod password;
+pub(crate) mod revocations;
 mod server_certificate;
 pub mod tls;
 mod tls_error;

@@ -15,8 +15,10 @@ use sojourn_files::pem::{self, PemError};
 use sojourn_files::text;
 use tokio::sync::watch;
 
+use super::certificate::CertificateInfo;
 use super::identity::PeerIdentity;
 use super::own_certificate;
+use super::revocations::CertificateRegistry;
 pub use super::tls_error::TlsError;
 
 #[doc(hidden)]
@@ -52,6 +54,7 @@ pub struct TlsFiles {
 #[derive(Clone)]
 pub struct NodeTls {
     configs: Arc<watch::Sender<TlsConfigs>>,
+    registry: Arc<CertificateRegistry>,
     /// The cluster ID that every peer's certificate must contain.
     pub cluster_id: Arc<str>,
 }
@@ -65,6 +68,7 @@ struct TlsConfigs {
     /// The server configuration that does not request a client certificate.
     server_config_without_client_auth: Arc<ServerConfig>,
     tls_material: Arc<TlsMaterial>,
+    own_certificate: CertificateInfo,
     validity_ms: RangeInclusive<u64>,
     trust_summary: Arc<TrustSummary>,
 }
@@ -82,7 +86,8 @@ impl NodeTls {
     ) -> Result<Self, TlsError> {
         let certified = read_certified_key(&files.cert_file, &files.key_file)?;
         let certificate_chain = certified.cert.clone();
-        check_local_certificate_identity(&files.cert_file, &certificate_chain, cluster_id, own_identity)?;
+        let own_certificate =
+            check_local_certificate_identity(&files.cert_file, &certificate_chain, cluster_id, own_identity)?;
         let (trust_store, trust_summary) = load_trust_store(files, &certificate_chain)?;
         let validity_ms = certificate_chain.first().map_or(0..=0, |leaf| own_certificate::validity_ms(leaf));
         let tls_material = Arc::new(TlsMaterial {
@@ -98,11 +103,12 @@ impl NodeTls {
                 tls_material.build_server_config_without_client_auth()?,
             ),
             tls_material,
+            own_certificate,
             validity_ms,
             trust_summary: Arc::new(trust_summary),
         };
         let configs = Arc::new(watch::Sender::new(loaded));
-        Ok(Self { configs, cluster_id: Arc::from(cluster_id) })
+        Ok(Self { configs, registry: Arc::default(), cluster_id: Arc::from(cluster_id) })
     }
 
     /// Returns the server configuration, which requires a client certificate.
@@ -160,6 +166,20 @@ impl NodeTls {
         })
     }
 
+    /// Unstable. Returns the cluster's revocations, which apply to all connections that use this configuration.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn registry(&self) -> &Arc<CertificateRegistry> {
+        &self.registry
+    }
+
+    /// Unstable. Describes the certificate that the node presents on new connections.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn own_certificate(&self) -> CertificateInfo {
+        self.configs.borrow().own_certificate.clone()
+    }
+
     /// Returns the expiry time of the node's certificate, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn certificate_expires_at_ms(&self) -> u64 {
@@ -212,15 +232,15 @@ fn check_local_certificate_identity(
     chain: &[CertificateDer<'_>],
     cluster_id: &str,
     own_identity: &PeerIdentity,
-) -> Result<(), TlsError> {
+) -> Result<CertificateInfo, TlsError> {
     let path = path.display().to_string();
     let leaf = chain.first().map_or(&[][..], |leaf| leaf.as_ref());
-    let actual = PeerIdentity::from_certificate(leaf, cluster_id)
+    let certificate = CertificateInfo::parse(leaf, cluster_id)
         .map_err(|reason| TlsError::Identity { path: path.clone(), reason })?;
-    if actual == *own_identity {
-        Ok(())
+    if certificate.identity == *own_identity {
+        Ok(certificate)
     } else {
-        Err(TlsError::OtherNode { path, actual, expected: own_identity.clone() })
+        Err(TlsError::OtherNode { path, actual: certificate.identity, expected: own_identity.clone() })
     }
 }
 

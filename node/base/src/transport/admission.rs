@@ -9,6 +9,7 @@ use tonic::codegen::http::HeaderMap;
 
 use super::buffers::{ClientBufferBudget, ConnectionMemoryAccount};
 use crate::security::PeerIdentity;
+use crate::security::certificate::CertificateInfo;
 use crate::status::Failure;
 
 /// The admission policy for authenticated callers: which methods they may call, and which limits apply to
@@ -36,6 +37,10 @@ pub trait AdmissionPolicy: Send + Sync + 'static {
     ) -> Option<BoxFuture<'static, Result<(), Failure>>> {
         None
     }
+
+    /// Unstable. Reports that a request for the method at `path` was rejected, because its certificate is revoked.
+    #[doc(hidden)]
+    fn report_revoked_certificate(&self, _certificate: &CertificateInfo, _path: &str) {}
 
     /// Returns the maximum number of concurrent connections for `caller`, or `None` if only the node-wide
     /// limit applies.

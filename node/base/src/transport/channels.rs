@@ -5,6 +5,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::select;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
@@ -17,6 +19,7 @@ use super::closable::ClosableStream;
 use super::dns_cache::DnsCache;
 use super::limits::TransportLimits;
 use crate::env::{Connection, Environment};
+use crate::security::certificate::CertificateInfo;
 use crate::security::{IdentityError, NodeTls, PeerIdentity};
 
 /// The identity that the certificate of a dialed peer must have.
@@ -171,9 +174,11 @@ impl PeerDialer {
             .inspect_err(|error| self.log_connect_error(address, &format!("TLS handshake: {error}")))?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let trust_lost = check_peer_identity(chain.first().map(AsRef::as_ref), &self.tls.cluster_id, expect)
-            .and_then(|()| {
-                self.tls
-                    .verify_and_watch_for_revocation(chain.to_vec())
+            .and_then(|certificate| {
+                let by_files = self.tls.verify_and_watch_for_revocation(chain.to_vec());
+                by_files
+                    .and_then(|by_files| Some(select(by_files, self.tls.registry().admit(&certificate)?)))
+                    .map(|revoked| revoked.map(drop).boxed())
                     .ok_or_else(|| "its certificate has been revoked".to_owned())
             });
         match trust_lost {
@@ -205,17 +210,18 @@ fn check_peer_identity(
     leaf: Option<&[u8]>,
     cluster_id: &str,
     expect: &ExpectedPeerIdentity,
-) -> Result<(), String> {
-    let identity = leaf
+) -> Result<CertificateInfo, String> {
+    let certificate = leaf
         .ok_or(IdentityError::Missing)
-        .and_then(|leaf| PeerIdentity::from_certificate(leaf, cluster_id))
+        .and_then(|leaf| CertificateInfo::parse(leaf, cluster_id))
         .map_err(|error| error.to_string())?;
-    match (&identity, expect) {
-        (PeerIdentity::Node { .. }, ExpectedPeerIdentity::AnyNode) => Ok(()),
+    let identity = &certificate.identity;
+    match (identity, expect) {
+        (PeerIdentity::Node { .. }, ExpectedPeerIdentity::AnyNode) => Ok(certificate),
         (
             PeerIdentity::Node { name, region },
             ExpectedPeerIdentity::Node { name: wanted, region: wanted_region },
-        ) if name == wanted && region == wanted_region => Ok(()),
+        ) if name == wanted && region == wanted_region => Ok(certificate),
         (_, ExpectedPeerIdentity::AnyNode) => Err(format!("expected a node, but reached {identity}")),
         (_, ExpectedPeerIdentity::Node { name, region }) => {
             Err(format!("expected node {name} in region {region}, but reached {identity}"))

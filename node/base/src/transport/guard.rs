@@ -18,6 +18,7 @@ use super::rejection::reject_request;
 use super::request_body::limit_request_body;
 use crate::env::Spawn;
 use crate::security::PeerIdentity;
+use crate::security::revocations::CERTIFICATE_REVOKED_MESSAGE;
 use crate::status::{Failure, Reason};
 
 /// The path prefixes of the internal services, which only nodes may call.
@@ -25,7 +26,7 @@ const NODE_ONLY_PATH_PREFIXES: [&str; 2] = ["/sojourn.replication.", "/sojourn.m
 
 /// A tower layer that rejects unauthorized gRPC requests:
 ///
-/// - all requests from callers without a valid identity,
+/// - all requests from callers without a valid identity, or with a revoked certificate,
 /// - requests from clients to the internal replication and membership services,
 /// - requests from removed nodes to the public services.
 ///
@@ -141,6 +142,11 @@ fn authorize_request(
         Some(Err(reason)) => return Err(Failure::new(Reason::BadCertificate, reason.to_string())),
         None => return Err(Failure::new(Reason::BadCertificate, "no certificate was presented")),
     };
+    let presented = connection.and_then(|connection| connection.presented.as_deref());
+    if let Some(presented) = presented.filter(|presented| presented.was_revoked_at_handshake) {
+        admission.report_revoked_certificate(&presented.certificate, path);
+        return Err(Failure::new(Reason::BadCertificate, CERTIFICATE_REVOKED_MESSAGE));
+    }
     let is_internal = is_node_only_path(path);
     let is_node = matches!(identity, PeerIdentity::Node { .. });
     if is_internal && !is_node {
@@ -153,5 +159,13 @@ fn authorize_request(
         return Err(Failure::new(Reason::NodeRemoved, message));
     }
     admission.may_call(&identity, path)?;
+    // This comes last, because `may_call` applies the latest rules. The error is transient, because the caller may already
+    // have a new certificate for its next connection.
+    if presented.is_some_and(|presented| presented.registry.is_revoked(&presented.certificate)) {
+        return Err(Failure::new(
+            Reason::NotReady,
+            "this connection is closing, because its certificate was revoked",
+        ));
+    }
     Ok(identity)
 }

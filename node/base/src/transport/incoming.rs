@@ -19,12 +19,16 @@ use super::limits::TransportLimits;
 use super::slots::LruConnectionSlots;
 use super::write_timeout::WriteTimeoutStream;
 use crate::env::{Connection, ConnectionAddresses, Environment, Listener};
+use crate::security::certificate::CertificateInfo;
+use crate::security::revocations::CertificateRegistry;
 use crate::security::{IdentityError, NodeTls, PeerIdentity};
 
 /// How long to wait after `accept` fails, for example because the process has run out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long a connection stays open if its certificate has no valid identity.
 const UNAUTHENTICATED_CONNECTION_AGE_MAX: Duration = Duration::from_secs(30);
+/// How long a new connection with a revoked certificate stays open, so that its requests get an error that explains this.
+const REVOKED_CONNECTION_AGE_MAX: Duration = Duration::from_secs(3);
 
 /// Information about an accepted connection, which is attached to each of its requests.
 #[derive(Clone)]
@@ -33,6 +37,23 @@ pub struct PeerConnection {
     /// request fails with `UNAUTHENTICATED`.
     pub identity: Result<PeerIdentity, Arc<IdentityError>>,
     pub(super) connection_memory_account: Option<ConnectionMemoryAccount>,
+    pub(super) presented: Option<Arc<PresentedCertificate>>,
+}
+
+/// The certificate of a caller that has a valid identity.
+pub(super) struct PresentedCertificate {
+    pub(super) certificate: CertificateInfo,
+    pub(super) was_revoked_at_handshake: bool,
+    pub(super) registry: Arc<CertificateRegistry>,
+}
+
+impl PeerConnection {
+    /// Unstable. Returns the caller's certificate, if it has a valid identity.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn certificate(&self) -> Option<&CertificateInfo> {
+        self.presented.as_ref().map(|presented| &presented.certificate)
+    }
 }
 
 impl std::fmt::Debug for PeerConnection {
@@ -137,30 +158,54 @@ async fn establish_connection(
     let chain: Vec<_> = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
     // Keep the connection even if the identity is invalid, so that its requests get an error that explains
     // the problem.
-    let identity = chain
+    let certificate = chain
         .first()
         .ok_or(IdentityError::Missing)
-        .and_then(|leaf| PeerIdentity::from_certificate(leaf, &tls.cluster_id))
+        .and_then(|leaf| CertificateInfo::parse(leaf, &tls.cluster_id))
         .map_err(Arc::new);
+    let identity = certificate.clone().map(|certificate| certificate.identity);
+    let mut close_signals = vec![tls.verify_and_watch_for_revocation(chain)?];
+    let revocation = certificate.as_ref().ok().and_then(|certificate| tls.registry().admit(certificate));
+    let was_revoked_at_handshake = certificate.is_ok() && revocation.is_none();
+    close_signals.extend(revocation);
     match &identity {
+        Ok(peer) if was_revoked_at_handshake => crate::warn!(from, %peer, "rejected a revoked certificate"),
         Ok(peer) => crate::debug!(from, %peer, "connection accepted"),
         Err(reason) => crate::warn!(from, %reason, "rejected a connection's certificate"),
     }
-    let caller_limit = identity.as_ref().ok().and_then(|peer| admission.connections_max(peer));
-    let permit = limiter.try_acquire(&identity, caller_limit)?;
-    let mut close_signals = vec![tls.verify_and_watch_for_revocation(chain)?];
-    let connection_memory_account = if let Ok(peer) = &identity {
+    // A revoked certificate must not use up its successor's connections, or those reserved for nodes and operators.
+    let trusted =
+        if was_revoked_at_handshake { Err(Arc::new(IdentityError::Missing)) } else { identity.clone() };
+    let caller_limit = trusted.as_ref().ok().and_then(|peer| admission.connections_max(peer));
+    let permit = limiter.try_acquire(&trusted, caller_limit)?;
+    let connection_memory_account = if let Ok(peer) = &trusted {
         close_signals.push(admission.removed(peer));
         admission.start_tracking_connection_memory(peer)
     } else {
-        close_signals.push(tokio::time::sleep(UNAUTHENTICATED_CONNECTION_AGE_MAX).boxed());
+        let age_max = if was_revoked_at_handshake {
+            REVOKED_CONNECTION_AGE_MAX
+        } else {
+            UNAUTHENTICATED_CONNECTION_AGE_MAX
+        };
+        close_signals.push(tokio::time::sleep(age_max).boxed());
         Some(unauthenticated_budget.register_connection())
     };
     close_signals.extend(connection_memory_account.as_ref().map(|connection_memory_account| {
         connection_memory_account.close_connection_token().clone().cancelled_owned().boxed()
     }));
     let close = select_all(close_signals).map(drop).boxed();
-    Some(ClosableStream::new(stream, close, (PeerConnection { identity, connection_memory_account }, permit)))
+    let presented = certificate.ok().map(|certificate| {
+        Arc::new(PresentedCertificate {
+            certificate,
+            was_revoked_at_handshake,
+            registry: tls.registry().clone(),
+        })
+    });
+    Some(ClosableStream::new(
+        stream,
+        close,
+        (PeerConnection { identity, connection_memory_account, presented }, permit),
+    ))
 }
 
 fn is_disconnect_error(error: &io::Error) -> bool {

@@ -15,13 +15,14 @@ use crate::env::Spawn;
 /// The maximum number of logouts that continue without a sender. No connection or stream limit covers them.
 const ABANDONED_LOGOUTS_MAX: usize = 1_024;
 
-const LOGOUT_METHODS: [&str; 7] = [
+const LOGOUT_METHODS: [&str; 8] = [
     "/sojourn.session.v1.SessionService/Revoke",
     "/sojourn.directory.v1.DirectoryService/EndSession",
     "/sojourn.directory.v1.DirectoryService/EndAllSessions",
     "/sojourn.directory.v1.DirectoryService/EndNamespace",
     "/sojourn.directory.v1.ErasureService/ErasePrincipal",
     "/sojourn.access.v1.AccessService/RevokeApiKey",
+    "/sojourn.access.v1.AccessService/RevokeCertificate",
     "/sojourn.access.v1.AccessService/SetGrants",
 ];
 

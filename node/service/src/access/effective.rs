@@ -42,6 +42,9 @@ impl AccessControl {
     pub(super) fn change_sources(&self, change: impl FnOnce(&mut RuleSources)) {
         let mut sources = self.sources.lock();
         change(&mut sources);
+        if let Some(record) = self.rules_record.get() {
+            record.certificates.revoke(sources.cluster.certificate_revocations());
+        }
         let previous = self.effective.load();
         self.effective.store(Arc::new(EffectiveRules {
             grants: Grants::combine(sources.grants_file.as_ref(), &sources.cluster).map(Arc::new),

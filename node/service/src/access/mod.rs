@@ -3,6 +3,7 @@
 
 mod api_keys;
 mod caller;
+mod certificate_audit;
 pub(crate) mod cluster_rules;
 mod effective;
 mod grants;

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use sojourn_base::internal::{CertificateRegistry, RevocationSet};
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::session::{Key, Session};
 
@@ -22,6 +23,7 @@ const NO_REVISION: u64 = u64::MAX;
 pub(super) struct RulesRecord {
     coordinator: Arc<RequestCoordinator>,
     key: Key,
+    pub(super) certificates: Arc<CertificateRegistry>,
     applied_revision: AtomicU64,
     /// Other records share the change counter, so this avoids decoding the same state again.
     applied_state: Mutex<Bytes>,
@@ -38,10 +40,16 @@ impl RulesRecord {
 
 impl AccessControl {
     /// Starts to follow the record at `key`. Only the first call has an effect.
-    pub(crate) fn follow_rules_record(&self, coordinator: Arc<RequestCoordinator>, key: Key) {
+    pub(crate) fn follow_rules_record(
+        &self,
+        coordinator: Arc<RequestCoordinator>,
+        key: Key,
+        certificates: Arc<CertificateRegistry>,
+    ) {
         self.rules_record.get_or_init(|| RulesRecord {
             coordinator,
             key,
+            certificates,
             applied_revision: NO_REVISION.into(),
             applied_state: Mutex::default(),
             has_caught_up: false.into(),
@@ -108,6 +116,13 @@ impl AccessControl {
         }
         record.applied_revision.store(revision, SeqCst);
         true
+    }
+
+    /// Returns whether this node enforces a certificate revocation that its copy of the rules lacks.
+    pub(crate) fn has_unpublished_revocations(&self) -> bool {
+        let Some(record) = self.rules_record.get() else { return false };
+        let mut published: RevocationSet = self.sources.lock().cluster.certificate_revocations().collect();
+        published.merge(record.certificates.revocations().to_vec())
     }
 
     /// Returns whether this node has learned of the revocations from before it started.

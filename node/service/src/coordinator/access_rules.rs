@@ -5,10 +5,10 @@ use sojourn_model::command::{Changes, Create};
 use sojourn_model::directory::NamespacePolicy;
 use sojourn_model::session::{Key, Session, SessionLimits};
 use sojourn_model::step::SessionCommandError;
-use sojourn_replication::{Consistency, ReplicationStatusByRegion};
+use sojourn_replication::Consistency;
 use sojourn_storage::engine::{CommittedWrite, Durability};
 
-use super::{Deadline, RequestCoordinator, ResolvedWriteOptions, RevocationWaitOptions, WriteOptions};
+use super::{Deadline, RequestCoordinator, ResolvedWriteOptions, WriteOptions};
 use crate::service::INTERNAL_NAMESPACE;
 
 impl RequestCoordinator {
@@ -49,24 +49,5 @@ impl RequestCoordinator {
             ..ResolvedWriteOptions::default()
         };
         self.upsert_principal_or_policy(key, Create { changes, ..create }, options, deadline).await
-    }
-
-    /// Waits until every region has a write to the global partition, or the deadline is near.
-    pub(crate) async fn wait_for_all_regions(
-        &self,
-        write: &CommittedWrite,
-        deadline: Deadline,
-    ) -> ReplicationStatusByRegion {
-        let partition = self.policy_and_principal_partition();
-        let wait = RevocationWaitOptions { all: true, regions: Vec::new() };
-        let awaited = self.awaited_regions_without_validation(&wait, partition);
-        self.wait_for_revocation_receipt(
-            partition,
-            &write.version_vector_covering_write(),
-            &awaited,
-            deadline,
-        )
-        .await
-        .regions
     }
 }

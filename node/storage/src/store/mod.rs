@@ -10,6 +10,7 @@ pub(crate) mod format;
 pub(crate) mod incremental;
 pub mod keys;
 mod log_files;
+pub(crate) mod revoked_certificates;
 mod sim_store;
 pub(crate) mod sled_store;
 pub(crate) mod space;

@@ -1,11 +1,11 @@
-//! An operator who sends the administrative RPCs while the faults occur, and revokes an API key that an import of older
-//! rules must not bring back (invariant I24).
+//! An operator who sends the administrative RPCs while the faults occur, and revokes an API key and a certificate that an
+//! import of older rules must not bring back (invariant I24).
 
 use std::time::Duration;
 
 use sojourn_client::access_types::{
     ApiKeyState, ChangeResponse, CreateApiKeyRequest, ExportAccessRulesRequest, ListApiKeysRequest,
-    RedisRule, RevokeApiKeyRequest, SetRedisRuleRequest,
+    ListCertificatesRequest, RedisRule, RevokeApiKeyRequest, RevokeCertificateRequest, SetRedisRuleRequest,
 };
 use sojourn_client::cluster_types::{NodeAction, NodeChange, NodeState};
 use sojourn_client::{Client, Error};
@@ -93,6 +93,15 @@ impl Administrator {
             client.revoke_api_key(request).await.ok().filter(is_applied_everywhere)
         })
         .await;
+        self.repeat("access.RevokeCertificate", |_| async {
+            let request = RevokeCertificateRequest {
+                client: "stolen".to_owned(),
+                force: true,
+                ..RevokeCertificateRequest::default()
+            };
+            client.revoke_certificate(request).await.ok().filter(is_applied_everywhere)
+        })
+        .await;
         self.repeat("access.ImportAccessRules", |_| async {
             client.import_access_rules(snapshot.clone()).await.ok()
         })
@@ -105,6 +114,15 @@ impl Administrator {
             .await;
         if listed.keys.iter().any(|key| key.state() == ApiKeyState::Active) {
             let detail = "a revoked API key is active again".to_owned();
+            self.context.recorder.record(RunEvent::ViolationDetected { invariant: "I24", detail });
+        }
+        let listed = self
+            .repeat("access.ListCertificates", |_| async {
+                client.list_certificates(ListCertificatesRequest {}).await.ok()
+            })
+            .await;
+        if listed.revocations.is_empty() {
+            let detail = "a certificate revocation was forgotten".to_owned();
             self.context.recorder.record(RunEvent::ViolationDetected { invariant: "I24", detail });
         }
     }

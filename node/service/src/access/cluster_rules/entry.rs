@@ -8,7 +8,7 @@ use crate::access::permissions::Permissions;
 /// One immutable change.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Entry {
-    /// A key's ID, a client's name or a Redis key prefix.
+    /// A key's ID, a client's name, a Redis key prefix, a certificate's owner or the hash of a public key.
     pub(crate) name: String,
     /// When the change was made. It is later than the entries that it replaced.
     pub(crate) at_ms: u64,
@@ -30,6 +30,14 @@ pub(crate) enum Rule {
     Redis(RedisRule),
     /// Entries that ended up to this entry's time have been dropped.
     Horizon,
+    /// Revokes an owner's certificates. Since data format 13.
+    RevokedCertificates {
+        issued_until_ms: u64,
+    },
+    /// Revokes all certificates with a public key. Since data format 13.
+    RevokedPublicKey {
+        owner: String,
+    },
 }
 
 /// What an entry's name refers to.
@@ -39,6 +47,14 @@ pub(super) enum Kind {
     Client,
     Prefix,
     Horizon,
+    Certificate,
+}
+
+impl Kind {
+    /// Returns whether a subject's revocation outlasts all other changes.
+    pub(super) fn is_revoked_permanently(self) -> bool {
+        matches!(self, Self::Key | Self::Certificate)
+    }
 }
 
 impl Rule {
@@ -48,13 +64,14 @@ impl Rule {
             Self::Grants(_) => Kind::Client,
             Self::Redis(_) => Kind::Prefix,
             Self::Horizon => Kind::Horizon,
+            Self::RevokedCertificates { .. } | Self::RevokedPublicKey { .. } => Kind::Certificate,
         }
     }
 
     /// Returns whether the rule cannot give anyone access.
     pub(crate) fn only_revokes(&self) -> bool {
         match self {
-            Self::Revocation => true,
+            Self::Revocation | Self::RevokedCertificates { .. } | Self::RevokedPublicKey { .. } => true,
             Self::Grants(Some(permissions)) => permissions.is_empty(),
             _ => false,
         }

@@ -1,10 +1,12 @@
-//! The cluster's API keys, grants and Redis rules, as an observed-remove set of immutable entries.
+//! The cluster's API keys, grants, revoked certificates and Redis rules, as an observed-remove set of immutable entries.
 //!
 //! A change removes the entries that it replaces. Concurrent changes therefore leave several entries for one
-//! subject, and readers combine them restrictively. Nothing replaces the revocation of a key.
+//! subject, and readers combine them restrictively. Nothing replaces the revocation of a key, and only a wider
+//! revocation replaces that of a certificate.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
+mod certificates;
 mod entry;
 mod record;
 #[cfg(test)]
@@ -21,6 +23,8 @@ pub(crate) use self::entry::{Entry, Rule};
 const ACTIVE_KEYS_MAX: usize = 1_000;
 const CLIENTS_MAX: usize = 1_000;
 const REDIS_RULES_MAX: usize = 256;
+/// They are never forgotten, and do not count toward [`BYTES_MAX`], so that no other rule can block one.
+const CERTIFICATE_REVOCATIONS_MAX: usize = 2_000;
 /// How many revoked or expired keys, reset clients and removed rules are remembered, for lists and restores.
 const ENDED_SUBJECTS_MAX: usize = 500;
 /// The size limit of the revocations, and separately of all other entries, which therefore never block a revocation. It is
@@ -54,6 +58,9 @@ impl ClusterRules {
 
     /// Applies a change, and returns its entry. Repeating a key's creation or revocation returns the first entry.
     pub(crate) fn apply(&mut self, name: &str, rule: Rule, now_ms: u64) -> Entry {
+        if let Some(wider) = self.find_wider_revocation(name, &rule) {
+            return wider.clone();
+        }
         let entries = self.0.entry((rule.kind(), name.to_owned())).or_default();
         let at_ms = entries.last().map_or(now_ms, |newest| now_ms.max(newest.at_ms.saturating_add(1)));
         if rule.kind() != Kind::Key {
@@ -65,7 +72,7 @@ impl ClusterRules {
         entry
     }
 
-    /// Merges a backup. A subject that has changed here since then stays as it is, except for a key's revocation. The
+    /// Merges a backup. A subject that has changed here since then stays as it is, except for permanent revocations. The
     /// backup's later changes count as concurrent, because they may not have seen a revocation. If the backup predates the record, whose
     /// creation time is `created_at_ms`, they replace what an older backup has restored.
     pub(crate) fn restore(
@@ -86,13 +93,13 @@ impl ClusterRules {
             }
             let entries = self.0.entry(subject.clone()).or_default();
             let newest_ms = |entries: &BTreeSet<Entry>| entries.last().map(|entry| entry.at_ms);
-            if subject.0 != Kind::Key
+            if !subject.0.is_revoked_permanently()
                 && exported_at_ms < created_at_ms
                 && newest_ms(restored) > newest_ms(entries)
             {
                 entries.clear();
             }
-            if subject.0 == Kind::Key || newest_ms(restored) >= newest_ms(entries) {
+            if subject.0.is_revoked_permanently() || newest_ms(restored) >= newest_ms(entries) {
                 for entry in restored {
                     counts.merged += u32::from(entries.insert(entry.clone()));
                 }
@@ -138,7 +145,12 @@ impl ClusterRules {
         check("active API keys", ACTIVE_KEYS_MAX, &|rules| rules.count_active(Kind::Key, now_ms))?;
         check("clients with grants", CLIENTS_MAX, &|rules| rules.count_active(Kind::Client, now_ms))?;
         check("Redis rules", REDIS_RULES_MAX, &|rules| rules.count_active(Kind::Prefix, now_ms))?;
-        check("bytes of revocations", BYTES_MAX, &|rules| rules.size(Rule::only_revokes))?;
+        check("certificate revocations", CERTIFICATE_REVOCATIONS_MAX, &|rules| {
+            rules.0.keys().filter(|(kind, _)| *kind == Kind::Certificate).count()
+        })?;
+        check("bytes of revocations", BYTES_MAX, &|rules| {
+            rules.size(|rule| rule.only_revokes() && rule.kind() != Kind::Certificate)
+        })?;
         check("bytes of access rules", BYTES_MAX, &|rules| {
             rules.size(|rule| !rule.only_revokes() && *rule != Rule::Horizon)
         })
@@ -183,7 +195,11 @@ fn ended_at_ms(entries: &BTreeSet<Entry>, now_ms: u64) -> Option<u64> {
             }
             Rule::Grants(None) => entry.at_ms,
             Rule::Redis(rule) if *rule == RedisRule::default() => entry.at_ms,
-            Rule::Grants(Some(_)) | Rule::Redis(_) | Rule::Horizon => return None,
+            Rule::Grants(Some(_))
+            | Rule::Redis(_)
+            | Rule::Horizon
+            | Rule::RevokedCertificates { .. }
+            | Rule::RevokedPublicKey { .. } => return None,
         };
         latest_ms = latest_ms.max(Some(at_ms));
     }

@@ -22,6 +22,8 @@ fn stored_entries_keep_their_encoding() {
         r#"{"grants":null}"#,
         r#"{"redis":{"after_delete":"if_seen_absent","principal":"user","json":null,"listed":true}}"#,
         r#""horizon""#,
+        r#"{"revoked_certificates":{"issued_until_ms":5}}"#,
+        r#"{"revoked_public_key":{"owner":"node/a"}}"#,
     ] {
         let stored = format!(r#"{{"name":"a","at_ms":1,"rule":{rule}}}"#);
         assert_eq!(serde_json::from_str::<Entry>(&stored).unwrap().encode(), stored);
@@ -100,4 +102,41 @@ fn newer_backup_replaces_restored_grants_but_not_a_local_revocation() {
         rules.restore(&backup, 21, created_at_ms);
         assert_eq!(rules.entries().count(), entry_count);
     }
+}
+
+#[test]
+fn no_change_restore_or_cleanup_narrows_a_certificate_revocation() {
+    let until = |issued_until_ms| Rule::RevokedCertificates { issued_until_ms };
+    let widest = |rules: &ClusterRules| rules.certificate_revocations().map(|it| it.issued_until_ms).max();
+    let mut rules = ClusterRules::default();
+    rules.apply("node/a", until(50), 1);
+    rules.apply("node/a", until(40), 2);
+    assert_eq!(widest(&rules), Some(50));
+
+    let mut narrower = ClusterRules::default();
+    narrower.apply("node/a", until(30), 9);
+    let wider = rules.clone();
+    rules.restore(&narrower, 10, 20);
+    narrower.restore(&wider, 2, 0);
+    for number in 0..2 * ENDED_SUBJECTS_MAX {
+        rules.apply(&number.to_string(), key(Some(60)), 55);
+    }
+    rules.drop_oldest_ended(u64::MAX);
+    assert_eq!((widest(&rules), widest(&narrower)), (Some(50), Some(50)));
+}
+
+#[test]
+fn certificate_revocations_have_their_own_limit() {
+    let mut full = ClusterRules::default();
+    for number in 0..20_000 {
+        full.apply(&number.to_string(), Rule::Revocation, 1);
+    }
+    let mut rules = full.clone();
+    for number in 0..=CERTIFICATE_REVOCATIONS_MAX {
+        if number == CERTIFICATE_REVOCATIONS_MAX {
+            rules.check_limits(&full, 2).unwrap();
+        }
+        rules.apply(&format!("client/{number}"), Rule::RevokedCertificates { issued_until_ms: 1 }, 1);
+    }
+    assert_eq!(rules.check_limits(&full, 2).unwrap_err().reason(), Reason::LimitExceeded);
 }

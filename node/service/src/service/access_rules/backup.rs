@@ -66,7 +66,7 @@ impl AccessRuleService {
         };
         let (response, write) = self.service.run_with_admission_and_audit(permit, timeout, import).await?;
         if let Some((write, deadline)) = write {
-            coordinator.wait_for_all_regions(&write, deadline).await;
+            self.wait_for_all_regions(&write, &|_| false, deadline).await;
         }
         Ok(response)
     }

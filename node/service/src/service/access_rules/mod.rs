@@ -1,20 +1,25 @@
-//! Changes and lists the cluster's API keys, grants and Redis rules.
+//! Changes and lists the cluster's API keys, grants, revoked certificates and Redis rules.
 
 mod api_keys;
 mod backup;
+mod certificates;
 mod grants;
 mod last_use;
 mod redis_rules;
 mod refresh;
+mod republish;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use sojourn_base::security::NodeTls;
 use sojourn_base::security::identity::is_valid_name;
 use sojourn_base::status::Failure;
-use sojourn_model::session::Key;
+use sojourn_membership::Node;
+use sojourn_model::session::{Key, Partition};
 use sojourn_proto::access::v1 as pb;
 use sojourn_proto::session::v1::RegionReceipt;
+use sojourn_replication::ReplicationStatusByRegion;
 use sojourn_storage::engine::CommittedWrite;
 use tokio::sync::Mutex;
 
@@ -33,6 +38,7 @@ const CONNECTED_LAG_MAX: Duration = Duration::from_secs(3);
 pub struct AccessRuleService {
     service: Arc<SessionRequestService>,
     access_control: Arc<AccessControl>,
+    tls: NodeTls,
     rules_key: Key,
     last_use_key: Key,
     /// Serializes this node's changes, so that each replaces the previous one and the limits are exact.
@@ -48,14 +54,16 @@ impl AccessRuleService {
     pub fn start(
         service: Arc<SessionRequestService>,
         access_control: Arc<AccessControl>,
+        tls: NodeTls,
         key_secret: &[u8; 32],
     ) -> Arc<Self> {
         let coordinator = service.coordinator.clone();
         let [rules_key, last_use_key] = record_keys(key_secret);
-        access_control.follow_rules_record(coordinator.clone(), rules_key);
+        access_control.follow_rules_record(coordinator.clone(), rules_key, tls.registry().clone());
         let this = Arc::new(Self {
             service,
             access_control,
+            tls,
             rules_key,
             last_use_key,
             change_lock: Mutex::default(),
@@ -66,6 +74,11 @@ impl AccessRuleService {
             "access.last_use",
             &coordinator.shutdown_token,
             this.clone().share_last_uses(),
+        );
+        spawn.spawn_worker_until(
+            "access.republish",
+            &coordinator.shutdown_token,
+            this.clone().republish_revocations(),
         );
         this
     }
@@ -83,6 +96,18 @@ impl AccessRuleService {
         rule: Rule,
         timeout: Option<Duration>,
     ) -> Result<pb::ChangeResponse, Failure> {
+        self.change_all(permit, name, vec![(name.to_owned(), rule)], &|_| false, timeout).await
+    }
+
+    /// Like [`Self::change`], for several named rules, which revoke the nodes that `is_target` selects.
+    async fn change_all(
+        &self,
+        permit: &RequestPermit<'_>,
+        name: &str,
+        changes: Vec<(String, Rule)>,
+        is_target: &(dyn Fn(&Node) -> bool + Sync),
+        timeout: Option<Duration>,
+    ) -> Result<pb::ChangeResponse, Failure> {
         let coordinator = &self.service.coordinator;
         let caller = permit.caller();
         let _in_flight = caller.acquire_concurrent_request_permit(permit.priority())?;
@@ -91,8 +116,10 @@ impl AccessRuleService {
             let _lock = self.change_lock.lock().await;
             let before = self.read_rules().await?;
             let mut rules = before.clone();
-            let entry = rules.apply(name, rule, coordinator.engine.trusted_wall_ms()?);
-            Ok((self.write_rules(&before, rules, Some(&entry), deadline).await?, deadline))
+            let now_ms = coordinator.engine.trusted_wall_ms()?;
+            let entries: Vec<_> =
+                changes.into_iter().map(|(name, rule)| rules.apply(&name, rule, now_ms)).collect();
+            Ok((self.write_rules(&before, rules, entries.first(), deadline).await?, deadline))
         };
         let written = coordinator.run_through_read_stall(permit.priority(), timeout, write).await;
         // Audit before the wait, which the client may abandon.
@@ -100,16 +127,32 @@ impl AccessRuleService {
         caller.finish_audit(audit_entry, failure_reason(&written));
         let (write, deadline) = written?;
 
-        let regions =
-            coordinator.wait_for_all_regions(&write, deadline).await.into_iter().map(|(region, status)| {
-                RegionReceipt {
-                    region,
-                    applied: status.complete,
-                    replicas_applied: status.holding.try_into().unwrap_or(u32::MAX),
-                    replicas: status.replicas.try_into().unwrap_or(u32::MAX),
-                }
-            });
+        let regions = self.wait_for_all_regions(&write, is_target, deadline).await.into_iter().map(
+            |(region, status)| RegionReceipt {
+                region,
+                applied: status.complete,
+                replicas_applied: status.holding.try_into().unwrap_or(u32::MAX),
+                replicas: status.replicas.try_into().unwrap_or(u32::MAX),
+            },
+        );
         Ok(pb::ChangeResponse { regions: regions.collect(), awaits_upgrade: false })
+    }
+
+    /// Waits until every region has `write`, or the deadline is near. A revoked node can never confirm it.
+    async fn wait_for_all_regions(
+        &self,
+        write: &CommittedWrite,
+        is_target: &(dyn Fn(&Node) -> bool + Sync),
+        deadline: Deadline,
+    ) -> ReplicationStatusByRegion {
+        let coordinator = &self.service.coordinator;
+        let partition = Partition::global(coordinator.partition_count);
+        let vector = coordinator
+            .engine
+            .make_logout_vector_comparable(partition, write.version_vector_covering_write());
+        let is_revoked = |node: &Node| is_target(node) || self.tls.registry().is_node_revoked(&node.name);
+        let wait = deadline.remaining_wait_time(&*coordinator.env.clock);
+        self.service.replication.wait_for_all_replicas_except(partition, &vector, &is_revoked, wait).await
     }
 
     async fn write_rules(
@@ -121,14 +164,19 @@ impl AccessRuleService {
     ) -> Result<CommittedWrite, Failure> {
         let coordinator = &self.service.coordinator;
         let now_ms = coordinator.engine.trusted_wall_ms()?;
+        if rules.certificate_revocations().ne(before.certificate_revocations()) {
+            self.require_finalized_upgrade()?;
+        }
         // An unreachable node may have added a key again, in a retry or a restore. Its revocation must outlast that write.
         if self.service.lagging_regions(CONNECTED_LAG_MAX).is_empty() {
             rules.drop_oldest_ended(now_ms);
         }
         rules.check_limits(before, now_ms)?;
-        coordinator
-            .write_access_record(self.rules_key, rules.changes_since(before, requested), deadline)
-            .await
+        let changes = rules.changes_since(before, requested);
+        let write = coordinator.write_access_record(self.rules_key, changes, deadline).await?;
+        // No request may follow that would apply them, and the receipt depends on which nodes are revoked.
+        self.access_control.load_cluster_rules().await;
+        Ok(write)
     }
 }
 
