@@ -1,6 +1,7 @@
 """One ID has one record, whatever happens to the ID keys. The steps are those of the previous release's manual."""
 
 import json
+import re
 import secrets
 import shutil
 from dataclasses import dataclass
@@ -10,6 +11,7 @@ from tests.keys.key_files import configure, is_active, loaded_keys, mint, new_ke
 from tests.support.cluster import Cluster
 from tests.support.polling import wait_until
 from tests.support.processes import run_combined
+from tests.support.protos import DIRECTORY
 
 CONFIG = "api.adopted_ids_allowed = true\nmembership.partition_count = 8\n"
 SESSION = json.dumps({"cookie": {"originalMaxAge": 3_600_000}, "passport": {"user": "ada"}}).encode()
@@ -97,6 +99,10 @@ def test_changing_the_id_key_loses_no_session_and_no_logout(binaries, tmp_path, 
     assert_all_show(cluster, [kept], LIVE)
     assert Api(cluster, eu).count_sessions("ada") == 1
 
+    with eu.connect() as redis:
+        assert [redis("SET", "deleted", "old"), redis("DEL", "deleted")] == ["OK", 1]
+    reused = new_id()
+    Api(cluster, eu).adopt(reused, "bob")
     # The backup brings the index key, although no file has the old ID key.
     cluster.cli("namespace", "key", "-o", tmp_path / "backup.key")
     cluster.cli("backup", tmp_path / "backups", "--key-file", tmp_path / "backup.key")
@@ -106,10 +112,43 @@ def test_changing_the_id_key_loses_no_session_and_no_logout(binaries, tmp_path, 
     for node in cluster.nodes:
         node.start(binaries)
     cluster.settle()
+    # Applications use the new cluster first.
+    api = Api(cluster, eu)
+    with eu.connect() as redis:
+        assert redis("SET", "deleted", "new") == "OK"
+        assert redis("SET", ended[0].key, SESSION, "EX", 3600) == "OK"
+    api.adopt(reused, "eve", card="eve")
+    api.adopt(ended[0].session_id, "ada")
     cluster.cli("restore", tmp_path / "backups", "--key-file", tmp_path / "backup.key")
     assert [len(keys["index"]) for keys in loaded_keys(cluster).values()] == [2, 2]
     assert_all_show(cluster, [kept], LIVE)
     assert_all_show(cluster, ended, LOGGED_OUT)
+    api.call("EndAllSessions", DIRECTORY, principal="bob")
+    assert api.get(reused) == {"card": "eve"}
+    with us.connect() as redis:
+        assert redis("GET", "deleted") == b"new"
+
+
+def test_finalizing_keeps_the_id_keys_of_every_node(old_binaries, binaries, tmp_path, stack):
+    cluster = stack.enter_context(Cluster(old_binaries, tmp_path, eu=1, us=1))
+    eu, us = cluster.nodes
+    start(cluster)
+    sessions = []
+    for node in cluster.nodes:
+        restart_with(node, old_binaries, id_key_file=new_key(tmp_path / f"{node.name}.key"))
+        sessions.append(cluster.call(node.region, "Create")["sessionId"])
+    # The second session's key is missing until after finalizing.
+    restart_with(us, binaries, id_key_file=new_key(tmp_path / "last.key"))
+    restart_with(eu, binaries)
+    sessions.append(cluster.call("us", "Create")["sessionId"])
+    cluster.command[0] = binaries / "sojourn"
+    cluster.settle()
+    cluster.cli("upgrade", "finalize", "--yes")
+    for node in cluster.nodes:
+        assert [Api(cluster, node).get(it) for it in sessions] == [{}, "SESSION_NOT_FOUND", {}]
+    assert len(set(re.findall(r"from (\S+)", cluster.cli("keys", "status")))) == 2
+    restart_with(us, binaries, other_id_key_files=[tmp_path / "us-1.key"])
+    wait_until("all nodes find it", lambda: all(Api(cluster, node).get(sessions[1]) == {} for node in cluster.nodes))
 
 
 def test_cluster_that_is_upgraded_during_a_rotation_keeps_sessions_and_logouts(old_binaries, binaries, tmp_path, stack):

@@ -77,11 +77,25 @@ def test_wrong_files_change_nothing(cluster, before, directory):
 
 def test_without_an_install_command_it_waits_for_each_copy(cluster, directory):
     command = [*cluster.command, "keys", "rotate", "cluster", "--file", directory / "cluster.key", "--wait=0s"]
-    assert "to keys.cluster_key_file on the nodes now" in run_combined(*command, status=5)
+    output = run_combined(*command, status=5)
+    assert "step 3 needs `sojourn keys rotate signing`" in output
+    assert "to keys.cluster_key_file on the nodes now" in output
     install(directory / "cluster.key", "cluster.key", cluster.nodes[:1])
     difference = "keys.cluster_key_file differs"
     wait_until("doctor sees the difference", lambda: difference in run(*cluster.command, "doctor", status=None))
     assert "waiting for us-1: 1 of 2 nodes" in run_combined(*command, status=5)
+
+
+def test_concurrent_rotation_is_named_with_its_remedy(cluster, directory):
+    _, us = cluster.nodes
+    other = directory / "other.key"
+    text = (directory / "cluster.key").read_text()
+    other.write_text(text.replace(text.split('"')[-2], "ab" * 32))
+    install(other, "cluster.key", [us])
+    wait_until("us has it", lambda: loaded_keys(cluster)["us-1"]["revision"] == 1)
+    assert "restart those that had the other" in rotate(cluster, "cluster", status=1)
+    install(directory / "cluster.key", "cluster.key", [us])
+    us.restart()
 
 
 def test_cluster_key_is_not_retired_while_it_signs_tokens(cluster):
@@ -129,7 +143,7 @@ def test_cluster_key_rotation_resumes_and_finishes(cluster, directory):
     for keys in loaded_keys(cluster).values():
         assert [key["state"] for key in keys["cluster"]] == ["retired", "active"]
     assert not list(directory.glob("*-rotation"))
-    assert "newer or different version" in rotate(cluster, "cluster", file=directory / "first-cluster.key", status=1)
+    assert "has a newer version" in rotate(cluster, "cluster", file=directory / "first-cluster.key", status=1)
     wait_until("doctor is content", lambda: run(*cluster.command, "doctor", "--json", status=None).strip() == "[]")
 
 
@@ -175,7 +189,7 @@ def test_audit_log_verifies_across_the_rotation(cluster, directory):
     result = json.loads(run(*verify, directory / "cluster.key"))
     assert (result["first"], result["ends_with_retired_key"]) == (1, False)
     assert log.read_text().count('"method":"keys"') == 6
-    run(*verify, directory / "first-cluster.key", status=1)
+    assert "from before a rotation" in run_combined(*verify, directory / "first-cluster.key", status=1)
     verify[3] = directory / "truncated.jsonl"
     verify[3].write_text(log.read_text().splitlines(keepends=True)[0])
     assert json.loads(run(*verify, directory / "cluster.key"))["ends_with_retired_key"]

@@ -87,7 +87,7 @@ impl PeerClients {
         let replica = replica.ok_or_else(|| error_from_status(address, &invalid_id()))?;
         // A new node must have the record before it saves its replica ID. Members get it only from members.
         if let (Some(keeper), Some(record), None) = (&self.record, &response.record, &self.membership_watch) {
-            keeper.merge_message(record).await?;
+            keeper.merge_from_seed(record).await?;
         }
         Ok((ReplicaId(replica), disk::decode_json(&response.state)?))
     }

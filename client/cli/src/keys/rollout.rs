@@ -2,6 +2,7 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use sojourn_client::cluster_types::{GetStatusResponse, KeyInfo, KeyStatus};
@@ -16,10 +17,13 @@ pub(super) enum RolloutError {
     NotUpgraded(String),
     #[error("this is not the cluster key file of {0}; compare it with `sojourn keys status`")]
     OtherCluster(String),
-    #[error(
-        "{0} has a newer or different version of this file; fetch that node's file, and repeat the command"
-    )]
+    #[error("{0} has a newer version of this file; fetch that node's file, and repeat the command")]
     OutdatedCopy(String),
+    #[error(
+        "{0} has another file with the same revision, from a concurrent rotation. Stop that one, copy one of the files \
+         to all nodes, restart those that had the other, and repeat the command with it"
+    )]
+    ConcurrentRotation(String),
     #[error(
         "no responding node has this file in keys.disk_key_file; without that setting, rotate the cluster key"
     )]
@@ -130,8 +134,10 @@ fn has_loaded(
         return Err(RolloutError::OtherCluster(name.to_owned()));
     }
     let is_equal = keys.cluster_keys == own && keys.signing_keys == describe_keys(file, KeyKind::Signing);
-    if keys.revision > file.revision() || (keys.revision == file.revision() && !is_equal) {
-        return Err(RolloutError::OutdatedCopy(name.to_owned()));
+    match keys.revision.cmp(&file.revision()) {
+        Ordering::Less => Ok(Some(false)),
+        Ordering::Equal if is_equal => Ok(Some(true)),
+        Ordering::Equal => Err(RolloutError::ConcurrentRotation(name.to_owned())),
+        Ordering::Greater => Err(RolloutError::OutdatedCopy(name.to_owned())),
     }
-    Ok(Some(keys.revision == file.revision()))
 }

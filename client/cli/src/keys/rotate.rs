@@ -235,6 +235,12 @@ impl<'a> Rotation<'a> {
 
     fn announce(&mut self, file: &KeyFile, rollout: &Rollout<'_>) {
         self.announced_revision = Some(file.revision());
+        if !self.has_started && self.kind == KeyKind::Cluster && rollout.accepts_tokens_of_first_cluster_key()
+        {
+            self.output.print_note(
+                "the cluster key also signs access tokens, so step 3 needs `sojourn keys rotate signing`",
+            );
+        }
         self.install_retries.clear();
         let step_count = if self.kind == KeyKind::Disk { 2 } else { 3 };
         let key = format!("the new {} key {}", self.name, self.copy.newest_key(file));

@@ -22,7 +22,7 @@ pub(super) async fn run(target: &ClusterLocation, output: &Output) -> Result<(),
         "CLUSTER KEY",
         "SIGNING KEY",
         "DISK KEY",
-        "ID KEYS",
+        "INDEX KEYS",
         "CERTIFICATE EXPIRES",
     ]);
     for view in &views {
@@ -71,11 +71,12 @@ fn is_rotating(keys: &[KeyInfo]) -> bool {
         .any(|key| [KeyState::Next, KeyState::Previous].map(KeyState::as_str).contains(&key.state.as_str()))
 }
 
-/// Names the active key, or returns `None` for an empty list.
-fn describe_active_key(keys: &[KeyInfo]) -> Option<String> {
+/// Names the active key, or returns `None` for an empty list. A signing key may be derived from `id_key`.
+fn describe_active_key(keys: &[KeyInfo], id_key: &str) -> Option<String> {
     let active = keys.iter().find(|key| key.state == KeyState::Active.as_str())?;
-    let name = if active.fingerprint.is_empty() { "from the ID key" } else { &active.fingerprint };
-    Some(if is_rotating(keys) { format!("{name} (rotating)") } else { name.to_owned() })
+    let name =
+        if active.fingerprint.is_empty() { format!("from {id_key}") } else { active.fingerprint.clone() };
+    Some(if is_rotating(keys) { format!("{name} (rotating)") } else { name })
 }
 
 fn disk_key_kind(view: &NodeStatusView) -> Option<DiskKey> {
@@ -111,7 +112,8 @@ fn key_table_cells(status: &GetStatusResponse) -> [String; 5] {
         at_ms => format_datetime(at_ms),
     };
     let keys = status.keys.clone().unwrap_or_default();
-    let [cluster, signing, disk] = key_lists(&keys).map(describe_active_key);
+    let id_key = status.id_key_fingerprints.first().unwrap_or(&status.key_fingerprint);
+    let [cluster, signing, disk] = key_lists(&keys).map(|list| describe_active_key(list, id_key));
     let id_keys = if keys.index_keys.is_empty() { &status.id_key_fingerprints } else { &keys.index_keys };
     [
         cluster.unwrap_or_else(|| status.key_fingerprint.clone()),

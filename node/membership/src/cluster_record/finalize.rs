@@ -75,6 +75,13 @@ impl MembershipHandle {
         self.membership_core.record.watch_index_keys()
     }
 
+    /// Unstable. Returns the keys that may have hashed this node's records, also before the upgrade is finalized.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn index_keys_in_use(&self) -> Vec<String> {
+        self.membership_core.record.index_keys_in_use()
+    }
+
     /// Unstable. Adds keys that only find existing records, and sends them to the reachable members.
     #[doc(hidden)]
     pub fn add_index_keys<'a>(&'a self, keys: &'a [String]) -> BoxFuture<'a, Result<(), AddIndexKeysError>> {
@@ -84,8 +91,7 @@ impl MembershipHandle {
                 return Err(AddIndexKeysError::NotFinalized);
             }
             let recorded = core.record.watch_index_keys();
-            let extended = [&recorded.borrow()[..], keys].concat();
-            core.record.merge_with_index_keys(ClusterRecord::default(), &extended).await?;
+            core.record.add_index_keys(keys).await?;
             if !keys.iter().all(|key| recorded.borrow().contains(key)) {
                 return Err(AddIndexKeysError::Full);
             }

@@ -1,7 +1,7 @@
 //! The cluster's index keys, which hash session IDs. They are encrypted, and this crate treats them as text.
 //!
-//! The first one hashes new IDs. A node records its configured keys when it begins to require data format 13, unless it
-//! has received some. Finalizing exchanges records with every member after that, so all nodes switch to the same list.
+//! The first one hashes new IDs. Each member adds its configured keys when it begins to require data format 13. Finalizing
+//! exchanges records with every member after that, so all nodes switch to the same list.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
@@ -18,6 +18,17 @@ pub(super) fn merge(own: &[String], other: &[String]) -> Vec<String> {
         return own.to_vec();
     }
     first.into_iter().chain(rest).cloned().collect()
+}
+
+/// Adds a node's configured keys, which start with its ID key. The others are listed only to find sessions, so they are
+/// always added. The ID key has hashed none unless `has_used_first_key`, and becomes the first key only of an empty list.
+pub(super) fn add_configured(
+    recorded: &[String],
+    configured: &[String],
+    has_used_first_key: bool,
+) -> Vec<String> {
+    let skipped = usize::from(!has_used_first_key && !recorded.is_empty());
+    merge(recorded, &[recorded, configured.get(skipped..).unwrap_or_default()].concat())
 }
 
 #[cfg(test)]

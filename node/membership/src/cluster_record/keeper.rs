@@ -50,7 +50,7 @@ impl RecordKeeper {
             save_lock: Arc::default(),
             inputs,
         };
-        // The first records of data format 13 had no index keys.
+        // This records any index keys that have been configured since the last start.
         keeper.merge(ClusterRecord::default()).await?;
         Ok(keeper)
     }
@@ -96,30 +96,49 @@ impl RecordKeeper {
                 .any(|node| node.store_id == message.store_id && node.state != NodeState::Removed)
         };
         match message.filter(is_from_member) {
-            Some(message) => self.merge_message(message).await,
+            Some(message) => {
+                self.save_merged(ClusterRecord::from_message(message), &message.index_keys, true).await
+            }
             None => Ok(()),
         }
     }
 
-    pub(crate) async fn merge_message(&self, message: &pb::ClusterRecord) -> Result<(), StoreError> {
-        self.merge_with_index_keys(ClusterRecord::from_message(message), &message.index_keys).await
+    /// Merges the record that a new node receives when it joins.
+    pub(crate) async fn merge_from_seed(&self, message: &pb::ClusterRecord) -> Result<(), StoreError> {
+        self.save_merged(ClusterRecord::from_message(message), &message.index_keys, false).await
     }
 
     pub(crate) async fn merge(&self, other: ClusterRecord) -> Result<(), StoreError> {
-        self.merge_with_index_keys(other, &[]).await
+        self.save_merged(other, &[], true).await
     }
 
-    pub(crate) async fn merge_with_index_keys(
+    pub(super) async fn add_index_keys(&self, keys: &[String]) -> Result<(), StoreError> {
+        let extended = [&self.saved_index_keys.borrow()[..], keys].concat();
+        self.save_merged(ClusterRecord::default(), &extended, true).await
+    }
+
+    /// Returns the keys that may have hashed this node's records.
+    pub(super) fn index_keys_in_use(&self) -> Vec<String> {
+        index_keys::add_configured(
+            &self.saved_index_keys.borrow(),
+            &self.inputs.index_keys,
+            !self.get().is_finalized(),
+        )
+    }
+
+    async fn save_merged(
         &self,
         other: ClusterRecord,
         other_keys: &[String],
+        is_member: bool,
     ) -> Result<(), StoreError> {
         let guard = self.save_lock.clone().lock_owned().await;
         let before = self.get();
         let merged = before.merge(other);
         let mut keys = index_keys::merge(&self.saved_index_keys.borrow(), other_keys);
-        if keys.is_empty() && merged.required_format > PREVIOUS_DATA_FORMAT {
-            keys = index_keys::merge(&[], &self.inputs.index_keys);
+        if merged.required_format > PREVIOUS_DATA_FORMAT {
+            let has_used_first_key = is_member && before.required_format <= PREVIOUS_DATA_FORMAT;
+            keys = index_keys::add_configured(&keys, &self.inputs.index_keys, has_used_first_key);
         }
         if merged == before && keys == *self.saved_index_keys.borrow() {
             return Ok(());

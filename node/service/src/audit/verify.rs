@@ -38,7 +38,7 @@ pub enum VerifyError {
     /// A line was edited, removed or inserted, or the log was written with a different cluster key.
     #[error(
         "{path}, line {line}: the entry does not chain to the previous one; the log was modified or belongs \
-         to another cluster"
+         to another cluster, or the key file is from before a rotation"
     )]
     Changed {
         /// The path of the log file.

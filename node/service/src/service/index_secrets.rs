@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use sojourn_model::internal::versions::NEVER_RULE_CODE;
 use sojourn_model::session::{DecodeLimits, Key, RedisKeyGeneration, SessionView};
 
 /// A shared handle to the secrets with which [`Key::derive`] hashes session IDs.
@@ -62,9 +63,33 @@ impl SecretList {
     }
 }
 
+/// A restore can duplicate an ID that this cluster has used in the meantime. As under a single secret, the cluster's own
+/// session stays, unless the backup has a final logout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Provenance {
+    Restored,
+    Own,
+    RestoredLogout,
+}
+
+impl Provenance {
+    fn of(view: &SessionView<'_>) -> Self {
+        let is_final = view.redis_key_generation() == RedisKeyGeneration::NONE
+            || view.redis_after_delete_rule_code() == NEVER_RULE_CODE;
+        if !view.created().origin.is_from_another_cluster() {
+            Self::Own
+        } else if is_final && view.revocation().is_some_and(|it| it.stamp.origin.is_from_another_cluster()) {
+            Self::RestoredLogout
+        } else {
+            Self::Restored
+        }
+    }
+}
+
 /// Orders the duplicates of one ID like a merge would order their states. The highest one is the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Precedence {
+    provenance: Provenance,
     /// A Redis delete raises it above every write that has not seen the delete.
     generation: RedisKeyGeneration,
     is_revoked: bool,
@@ -79,6 +104,7 @@ impl Precedence {
     pub(super) fn of(key: Key, record: &Bytes, limits: &DecodeLimits) -> Option<Self> {
         let view = SessionView::open(record, limits).ok()?;
         Some(Self {
+            provenance: Provenance::of(&view),
             generation: view.redis_key_generation(),
             is_revoked: view.revocation().is_some(),
             is_rotated: !view.rotations().is_empty(),

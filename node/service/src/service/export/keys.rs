@@ -14,7 +14,7 @@ impl RecordExportService {
         let authenticator = self.authenticator();
         let keys = authenticator.key_fingerprints().next().map(|fingerprint| pb::ExportKeys {
             active_key_fingerprint: Bytes::copy_from_slice(&fingerprint),
-            index_keys: self.membership.watch_index_keys().borrow().clone(),
+            index_keys: self.membership.index_keys_in_use(),
         });
         (authenticator, keys)
     }
