@@ -19,6 +19,7 @@ use sojourn_service::access::Grants;
 
 use crate::file_permissions::visit_data_files;
 use crate::http_server::OperationsTls;
+use crate::reload::port_certificate_expiries;
 use crate::run_error::RunError;
 
 /// How long to wait for a response from a seed node, which is an existing node that is contacted to join the
@@ -87,18 +88,30 @@ pub(crate) async fn check_node_setup(
         problems.extend(certificate_problems.map(|error| format!("{}: {error}", grants_file.display())));
     }
     problems.extend(crate::http_port::read_api_keys(config).err().map(|error| error.to_string()));
+    let mut http_certificate = None;
     match HttpPortFiles::load(&config.http) {
         // These are only warnings, because a node serves sessions without its providers.
         Ok(files) => {
             for problem in files.check_providers(&env).await {
                 report(format!("warning: {problem}"));
             }
+            http_certificate = files.certificate;
         }
         Err(error) => problems.push(error.to_string()),
     }
     problems.extend(tls.as_ref().err().map(ToString::to_string));
+    let mut operations_certificate = None;
     if config.api.has_own_certificate() {
-        problems.extend(OperationsTls::load(config).err().map(|error| error.to_string()));
+        match OperationsTls::load(config) {
+            Ok(tls) => operations_certificate = tls.map(|tls| tls.certificate),
+            Err(error) => problems.push(error.to_string()),
+        }
+    }
+    let port_certificates =
+        port_certificate_expiries(config, http_certificate.as_deref(), operations_certificate.as_deref());
+    let certificates = tls.iter().map(NodeTls::certificate_expiry).chain(port_certificates);
+    for warning in certificates.filter_map(|certificate| certificate.warning(env.clock.wall_ms())) {
+        report(format!("warning: {warning}"));
     }
     let unwritable = find_unwritable_paths(config);
     match permissions {

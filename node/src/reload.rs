@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sojourn_base::env::Environment;
-use sojourn_base::security::{
-    CERTIFICATE_EXPIRY_WARNING_DAYS, NodeTls, PasswordStore, ServerCertificate, TlsFiles,
-};
+use sojourn_base::internal::CertificateExpiry;
+use sojourn_base::security::{NodeTls, PasswordStore, ServerCertificate, TlsFiles};
 use sojourn_config::internal::Settings;
 use sojourn_grpc::internal::SettingsMonitor;
 use sojourn_service::access::{AccessControl, ApiKeyFile, Grants};
@@ -25,7 +24,9 @@ const FILE_CHANGE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a changed file must stay the same before it is reloaded. Editors truncate a file before they
 /// write it, and loading an empty grants file would revoke every client's access and close its streams.
 const RELOAD_DEBOUNCE_INTERVAL: Duration = Duration::from_millis(100);
-const CERTIFICATE_EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+const EXPIRY_WARNING_INTERVAL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// A short-lived certificate gets this many warnings before it expires.
+const EXPIRY_WARNINGS_MIN: u64 = 4;
 
 /// Content hashes of the TLS, grants and API keys files, for detecting changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -106,10 +107,10 @@ impl CredentialReloader {
     /// shuts down. If a changed file is invalid, its previous content stays in effect.
     pub(crate) async fn run(self, mut loaded: WatchedFileHashes) -> Option<()> {
         let reloader = Arc::new(self);
-        let mut next_warning = Duration::ZERO;
+        let mut next_warnings = BTreeMap::new();
         loop {
             reloader.publish();
-            reloader.warn_if_certificate_expires_soon(&mut next_warning);
+            reloader.warn_of_expiring_certificates(&mut next_warnings);
             let is_requested =
                 tokio::time::timeout(FILE_CHANGE_POLL_INTERVAL, reloader.reload_notify.notified())
                     .await
@@ -254,15 +255,44 @@ impl CredentialReloader {
         let mut settings = digests.to_local_settings();
         settings.reload_errors.extend(self.errors.lock().clone());
         settings.reload_errors.extend(self.password_stores().flat_map(|passwords| passwords.reload_errors()));
+        settings.port_certificates = self.port_certificates();
         self.monitor.publish(settings);
     }
 
-    fn warn_if_certificate_expires_soon(&self, next_warning: &mut Duration) {
+    fn port_certificates(&self) -> Vec<CertificateExpiry> {
+        port_certificate_expiries(
+            &self.config,
+            self.http_certificate.as_deref(),
+            self.operations_certificate.as_deref(),
+        )
+    }
+
+    /// `next_warnings` has the monotonic time at which to repeat each port's warning.
+    fn warn_of_expiring_certificates(&self, next_warnings: &mut BTreeMap<Option<&'static str>, Duration>) {
         let now = self.env.clock.monotonic();
-        let days_left = self.tls.days_until_certificate_expiry();
-        if days_left < CERTIFICATE_EXPIRY_WARNING_DAYS && now >= *next_warning {
-            *next_warning = now + CERTIFICATE_EXPIRY_WARNING_INTERVAL;
-            tracing::warn!(days_left, "this node's certificate expires soon; renew it");
+        let now_ms = self.env.clock.wall_ms();
+        for certificate in std::iter::once(self.tls.certificate_expiry()).chain(self.port_certificates()) {
+            let Some(warning) = certificate.warning(now_ms) else {
+                next_warnings.remove(&certificate.port);
+                continue;
+            };
+            let next_warning = next_warnings.entry(certificate.port).or_default();
+            if now >= *next_warning {
+                let notice_ms = certificate.expires_at_ms() - certificate.warning_at_ms();
+                *next_warning = now
+                    + Duration::from_millis(notice_ms / EXPIRY_WARNINGS_MIN).min(EXPIRY_WARNING_INTERVAL_MAX);
+                tracing::warn!("{warning}");
+            }
         }
     }
+}
+
+/// Returns the certificates that are not the node's own.
+pub(crate) fn port_certificate_expiries(
+    config: &Settings,
+    http: Option<&ServerCertificate>,
+    operations: Option<&ServerCertificate>,
+) -> Vec<CertificateExpiry> {
+    let ports = [("http", http), ("operations", operations.filter(|_| config.api.has_own_certificate()))];
+    ports.into_iter().filter_map(|(port, certificate)| Some(certificate?.expiry(port))).collect()
 }

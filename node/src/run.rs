@@ -27,7 +27,6 @@ use sojourn_replication::Replication;
 use sojourn_service::access::{AccessControl, Grants};
 use sojourn_service::audit::AuditLog;
 use sojourn_service::internal::RedisKeySettings;
-use sojourn_service::internal::support::SupportService;
 use sojourn_storage::engine::{Engine, EngineConfig};
 use sojourn_storage::store::Store;
 use tokio::sync::Notify;
@@ -197,8 +196,7 @@ pub(crate) async fn run_with_resources(
         access_control: access_control.clone(),
         env: env.clone(),
     });
-    let support = SupportService::new(node.grpc_api.request_service().clone(), &access_control);
-    let _ = process.console.set(console.with_support(support));
+    let _ = process.console.set(console.with_request_service(node.grpc_api.request_service().clone()));
     let engine = node.engine.clone();
     let members = node.membership_handle.clone();
     let disk_failed = process.disk_failed.clone();

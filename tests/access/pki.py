@@ -1,5 +1,6 @@
 """Certificates and CRLs from OpenSSL."""
 
+import time
 from pathlib import Path
 
 from tests.support.cluster import Cluster
@@ -37,6 +38,22 @@ def expire(cluster: Cluster, node: Node) -> None:
     request = run(*copy, "-x509toreq", "-in", certificate_of(node), "-key", key)
     signer = ["-CA", cluster.data / "authority/ca.pem", "-CAkey", cluster.data / "authority/ca.key"]
     certificate_of(node).write_text(run(*copy, "-req", *signer, "-days", "0", stdin=request))
+
+
+def reissue(cluster: Cluster, certificate: Path, key: Path, *, hours_used: int, hours_left: int) -> None:
+    """Replaces a certificate with one from the cluster's CA that has the given age and remaining lifetime."""
+    authority = cluster.data / "authority"
+    settings = "new_certs_dir = .\ncopy_extensions = copy\nrand_serial = yes\npolicy = any\n[any]\n"
+    (authority / "ca.conf").write_text(CA_CONFIG + settings)
+    (authority / "index").write_text("")
+    request = run("openssl", "x509", "-copy_extensions", "copy", "-x509toreq", "-in", certificate, "-key", key)
+    (authority / "request").write_text(request)
+    start, end = (
+        time.strftime("%y%m%d%H%M%SZ", time.gmtime(time.time() + 3_600 * it)) for it in (-hours_used, hours_left)
+    )
+    command = ["openssl", "ca", "-batch", "-notext", "-preserveDN", "-config", "ca.conf", "-in", "request"]
+    options = ["-cert", "ca.pem", "-keyfile", "ca.key", "-startdate", start, "-enddate", end]
+    certificate.write_text(run(*command, *options, cwd=authority))
 
 
 def certificate_of(node: Node) -> Path:

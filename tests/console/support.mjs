@@ -197,7 +197,7 @@ async function listsApiKeys(browser, url) {
   const [kept, revoked] = ["billing", "retired"].map((client) => JSON.parse(sojourn("api-key", "create", client)));
   sojourn("api-key", "revoke", revoked.id);
   for (const size of ["desk", "phone"]) {
-    const { page, problems } = await open(browser, size, "light", url);
+    const { page, problems } = await open(await browser.createBrowserContext(), size, "light", url);
     const response = page.waitForResponse(`${url}console/api-keys`);
     await activate(page, "#list-keys");
     await logIn(page);

@@ -1,9 +1,12 @@
-"""Runs the scenarios of operator.mjs and support.mjs in Chromium."""
+"""Runs the scenarios of operator.mjs, roles.mjs and support.mjs in Chromium."""
+
+import json
 
 import pytest
 
 from tests.console.scenarios import scenario_runner
 from tests.faults.region import Region
+from tests.support.audit import AuditLog
 from tests.support.cluster import Cluster
 from tests.support.polling import wait_until
 from tests.support.processes import running
@@ -31,6 +34,32 @@ def traffic(cluster):
 @pytest.mark.parametrize("scenario", ["endsSessionsByKeyboard", "endsSessionsOnPhone", "turnsPages", "listsApiKeys"])
 def test_support_request(in_browser, scenario):
     in_browser(scenario, "support.mjs")
+
+
+def test_two_operators_have_their_own_roles_and_names(binaries, tmp_path, pytestconfig):
+    with Cluster(binaries, tmp_path, eu=1) as cluster:
+        (node,) = cluster.nodes
+        cluster.configure("membership.partition_count = 16\n")
+        audit = AuditLog(node)
+        node.start(binaries)
+        node.wait_until_ready()
+        (cluster.data / "api-key").write_text(cluster.api_key)
+        keys = {}
+        for name, grants in {"ada": ["app:shop", "read:blog"], "bob": ["operate"], "cy": ["app:shop"]}.items():
+            cluster.cli("access", "set", name, *(f"--grant={grant}" for grant in grants))
+            keys[name] = json.loads(cluster.cli("api-key", "create", name, "--json"))["key"]
+        (cluster.data / "operators.json").write_text(json.dumps({"keys": keys, "cli": list(map(str, cluster.command))}))
+        for namespace in ("shop", "blog", "payroll"):
+            cluster.call("eu", "Create", namespace=namespace, changes={"setAuth": {"principal": "kim", "level": 1}})
+        in_browser = scenario_runner(cluster, tmp_path, pytestconfig)
+
+        in_browser("twoOperators", "roles.mjs")
+        for client, method in [("ada", "console login"), ("ada", "EndSession"), ("bob", "ViewApiKeys")]:
+            audit.find(client=client, method=method, outcome="OK")
+
+        with audit.unwritable():
+            in_browser("endsSessionsWithoutAuditLog", "roles.mjs")
+        audit.find(client="cy", method="EndAllSessions", outcome="OK")
 
 
 def test_regions_confirm_a_logout_when_a_network_partition_heals(in_browser, cluster, stack):

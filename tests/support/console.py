@@ -15,15 +15,16 @@ JSON = ("Content-Type", "application/json")
 class Console:
     """An operator who is logged in at one node."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, secret: str = PASSWORD) -> None:
         self.node = node
-        response = fetch(node.operations_port, "/console/login", [JSON], json.dumps({"password": PASSWORD}).encode())
+        response = fetch(node.operations_port, "/console/login", [JSON], json.dumps({"password": secret}).encode())
+        assert response.status == 204, response.body
         self.headers = [JSON, ("Cookie", response.headers["Set-Cookie"].split(";")[0])]
 
-    def post(self, action: str, status: int = 200, **fields: object) -> Any:
+    def post(self, action: str, status: int = 200, /, **fields: object) -> Any:
         response = fetch(self.node.operations_port, f"/console/{action}", self.headers, json.dumps(fields).encode())
         assert response.status == status, response.body
-        return json.loads(response.body)
+        return json.loads(response.body or "null")
 
     def sessions(self, user: str, namespace: str = NAMESPACE, offset: int = 0) -> Any:
         return self.post("user-sessions", namespace=namespace, user=user, offset=offset)["sessions"]

@@ -78,7 +78,8 @@ pub(crate) mod security {
             let mut warned_at_days_left = None;
             loop {
                 let days_left = self.tls.days_until_certificate_expiry();
-                if days_left < CERTIFICATE_EXPIRY_WARNING_DAYS && warned_at_days_left != Some(days_left) {
+                let expires_soon = self.clock.wall_ms() >= self.tls.certificate_expiry().warning_at_ms();
+                if expires_soon && warned_at_days_left != Some(days_left) {
                     warned_at_days_left = Some(days_left);
                     crate::warn!(days_left, "this node's certificate expires soon; renew it");
                 }

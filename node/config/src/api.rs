@@ -72,8 +72,8 @@ pub struct ApiConfig {
     pub http_connections_max: usize,
     /// Additional host names that browsers may use to open the node's web console. Default: none.
     pub console_hosts: Vec<String>,
-    /// The file that contains the password for the node's web console. Default: empty, which makes the
-    /// console read-only.
+    /// The file that contains the password for the node's web console. Default: empty, which lets only
+    /// API keys log in.
     pub console_password_file: PathBuf,
     /// The clients that may introspect and revoke tokens over HTTP. Maps each client name to its password
     /// file.

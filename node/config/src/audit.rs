@@ -15,7 +15,8 @@ pub enum AuditFailureAction {
     /// were lost.
     #[default]
     Continue,
-    /// Reject requests that must be audited with `AUDIT_FAILED`, until the audit log is writable again.
+    /// Reject requests that must be audited with `AUDIT_FAILED`, until the audit log is writable again. Requests that
+    /// only remove access, such as logouts, are still served.
     Refuse,
 }
 

@@ -22,7 +22,11 @@ impl RequestHandler {
     pub(super) fn identify_caller(&self, extensions: &Extensions) -> Result<Caller, Status> {
         match (extensions.get::<PeerIdentity>(), extensions.get::<InternalRequest>()) {
             (Some(identity), _) => Ok(self.access_control.caller_for_peer(identity)),
-            (None, Some(InternalRequest)) => Ok(self.access_control.internal_caller()),
+            // The console names the operator for whom it acts.
+            (None, Some(InternalRequest)) => Ok(extensions
+                .get::<Caller>()
+                .cloned()
+                .unwrap_or_else(|| self.access_control.internal_caller())),
             (None, None) => self.access_control.anonymous_caller().map_err(Failure::into_status),
         }
     }

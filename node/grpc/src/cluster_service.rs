@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::Stream;
 use futures::stream::StreamExt;
-use sojourn_base::internal::CertificateRegistry;
+use sojourn_base::internal::{CertificateExpiry, CertificateRegistry};
 use sojourn_base::security::NodeTls;
 use sojourn_base::telemetry::{LATENCY_BUCKET_BOUNDS_US, LoggingHandle};
 use sojourn_membership::{Membership, MembershipHandle, Node, NodeState};
@@ -16,6 +16,8 @@ use sojourn_model::session::{Partition, ReplicaId};
 use sojourn_proto::cluster::v1 as pb;
 use sojourn_proto::cluster::v1::cluster_service_server::ClusterService;
 use sojourn_replication::PeerState;
+use sojourn_service::audit::AuditLog;
+use sojourn_service::internal::ChangedValues;
 use sojourn_storage::store::Store;
 use tokio_stream::wrappers::WatchStream;
 use tokio_util::sync::CancellationToken;
@@ -215,6 +217,8 @@ impl ClusterService for ClusterServiceImpl {
                 .differences(&membership, handler.coordinator.router.local_replica()),
             reload_failures: handler.settings.reload_failures(),
             certificate_expires_at_ms: self.tls.certificate_expires_at_ms(),
+            certificates: handler.certificate_expiries(&self.tls).iter().map(encode_certificate).collect(),
+            audit_log_failure: handler.access_control.audit_log().and_then(AuditLog::failure),
             calls: handler.encode_request_latencies(),
             duration_bounds_us: LATENCY_BUCKET_BOUNDS_US.to_vec(),
             ends: Some(handler.encode_expiry_and_logout_counts(&engine_stats)),
@@ -290,9 +294,16 @@ impl ClusterService for ClusterServiceImpl {
     ) -> Result<Response<pb::ChangeNodesResponse>, Status> {
         let timeout = timeout::request_timeout(request.metadata())?;
         let caller = self.handler.identify_caller(request.extensions())?;
-        let entry = caller.begin_audit("ChangeNodes", "").map_err(Failure::into_status)?;
+        // A removal starts with a drain.
+        let is_removal = matches!(request.get_ref().action(), pb::NodeAction::Drain | pb::NodeAction::Remove);
+        let entry = caller.begin_audit_of("ChangeNodes", "", is_removal).map_err(Failure::into_status)?;
+        let values = self.describe_node_change(request.get_ref());
         let result = ClusterServiceImpl::propose_node_change(self, request.get_ref(), timeout).await;
-        caller.finish_audit(entry, result.as_ref().err().map(|failure| failure.reason().as_str()));
+        caller.finish_audit_of_change(
+            entry,
+            values,
+            result.as_ref().err().map(|failure| failure.reason().as_str()),
+        );
         result.map(Response::new).map_err(Failure::into_status)
     }
 
@@ -310,8 +321,14 @@ impl ClusterService for ClusterServiceImpl {
         let logs = self.log_filter_handle.as_ref().ok_or_else(|| logging_unavailable().into_status())?;
         let caller = self.handler.identify_caller(request.extensions())?;
         let entry = caller.begin_audit("SetLogFilter", "").map_err(Failure::into_status)?;
+        let old_filter = logs.current_filter();
         let result = logs.set_filter(&request.into_inner().log_filter);
-        caller.finish_audit(entry, result.as_ref().err().map(|_| Reason::InvalidField.as_str()));
+        let values = result.as_ref().ok().map(|new_filter| ChangedValues::new(old_filter, new_filter));
+        caller.finish_audit_of_change(
+            entry,
+            values,
+            result.as_ref().err().map(|_| Reason::InvalidField.as_str()),
+        );
         let log_filter = result.map_err(|allowed| {
             Failure::invalid_field("log_filter", &format!("a valid log filter: {allowed}")).into_status()
         })?;
@@ -335,6 +352,14 @@ pub(super) fn encode_member(node: &Node, membership: &Membership) -> pb::Member 
         zone: node.zone.clone(),
         state: state.into(),
         voter: membership.voters.contains(&node.replica),
+    }
+}
+
+fn encode_certificate(expiry: &CertificateExpiry) -> pb::CertificateValidity {
+    pb::CertificateValidity {
+        port: expiry.port.unwrap_or_default().to_owned(),
+        expires_at_ms: expiry.expires_at_ms(),
+        warning_at_ms: expiry.warning_at_ms(),
     }
 }
 

@@ -1,8 +1,10 @@
 //! Builds the human-readable warnings in a node's status.
 
-use sojourn_base::security::{CERTIFICATE_EXPIRY_WARNING_DAYS, KeyFingerprint, NodeTls};
+use sojourn_base::internal::CertificateExpiry;
+use sojourn_base::security::{KeyFingerprint, NodeTls};
 use sojourn_membership::{Membership, Node};
 use sojourn_model::session::ReplicaId;
+use sojourn_service::audit::AuditLog;
 
 use super::handler::RequestHandler;
 
@@ -27,9 +29,11 @@ pub(super) fn status_warnings(
              keys.cluster_key_file on both nodes"
         )
     };
-    let days_left = tls.days_until_certificate_expiry();
-    let expiry_warning = (days_left < CERTIFICATE_EXPIRY_WARNING_DAYS)
-        .then(|| format!("the node's certificate expires in {days_left} days; renew it"));
+    let now_ms = handler.coordinator.env.clock.wall_ms();
+    let certificates = handler.certificate_expiries(tls);
+    let audit_failure = handler.access_control.audit_log().and_then(AuditLog::failure);
+    let audit_warning =
+        audit_failure.map(|failure| format!("the audit log cannot be written: {}", failure.error));
     let overload_warning = handler.coordinator.gate.is_overloaded().then(|| {
         "the node is overloaded, so requests that wait too long are rejected, except for logouts; add CPU cores or nodes".to_owned()
     });
@@ -37,7 +41,8 @@ pub(super) fn status_warnings(
         .into_iter()
         .chain(overload_warning)
         .chain(handler.coordinator.growth.shortage().map(|shortage| shortage.to_string()))
-        .chain(expiry_warning)
+        .chain(certificates.iter().filter_map(|certificate| certificate.warning(now_ms)))
+        .chain(audit_warning)
         .chain(handler.request_service.oidc_providers().warnings())
         .chain(handler.coordinator.counters.redis().usage_warnings())
         .chain(
@@ -46,6 +51,13 @@ pub(super) fn status_warnings(
                 .map(key_warning),
         )
         .collect()
+}
+
+impl RequestHandler {
+    /// Returns the node's certificate, followed by those of the ports that have their own.
+    pub(super) fn certificate_expiries(&self, tls: &NodeTls) -> Vec<CertificateExpiry> {
+        std::iter::once(tls.certificate_expiry()).chain(self.settings.port_certificates()).collect()
+    }
 }
 
 fn join_node_names(membership: &Membership, replicas: &[ReplicaId]) -> String {

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use serde_json::json;
 use sojourn_membership::{
     Membership, MembershipChange, MembershipChangeImpact, MembershipError, Node, NodeState,
 };
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::cluster::v1 as pb;
+use sojourn_service::internal::ChangedValues;
 
 use super::cluster_service::{ClusterServiceImpl, encode_member};
 use super::status::{Failure, Reason};
@@ -96,6 +98,19 @@ impl ClusterServiceImpl {
             nodes: nodes.map(|node| encode_member(node, &current)).collect(),
             epoch: current.epoch,
         })
+    }
+
+    /// Returns the affected nodes and the requested change for the audit log, or `None` if no node matches.
+    pub(super) fn describe_node_change(&self, request: &pb::NodeChange) -> Option<ChangedValues> {
+        let nodes = resolve_target_nodes(&self.handler.coordinator.router.membership(), request).ok()?;
+        let old: Vec<_> =
+            nodes.iter().map(|node| json!({ "node": node.name, "weight": node.weight })).collect();
+        let action = request.action().as_str_name().trim_start_matches("NODE_ACTION_").to_ascii_lowercase();
+        let weight = (request.action() == pb::NodeAction::Reweight).then_some(request.weight);
+        Some(ChangedValues::new(
+            old,
+            json!({ "action": action, "weight": weight, "accept_loss": request.accept_loss }),
+        ))
     }
 
     fn compute_change_plan(

@@ -2,6 +2,8 @@
 
 pub use crate::access::cluster_rules::RedisRule;
 pub use crate::access::methods::Method;
+pub use crate::access::operators::{Operator, OperatorProfile};
+pub use crate::audit::record::ChangedValues;
 pub use crate::audit::verify::verify_audit_log;
 pub use crate::service::access_rules::AccessRuleService;
 pub use crate::service::client_routes::ClientRoutes;

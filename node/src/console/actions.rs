@@ -1,24 +1,22 @@
 //! The HTTP handlers for operator actions in the console. All parameters are sent in POST bodies, so that
 //! session IDs never appear in URLs or logs.
 
-use std::time::Duration;
-
 use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use serde::{Deserialize, Serialize};
+use sojourn_base::status::Failure;
 use sojourn_proto::cluster::v1 as cluster;
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
 use sojourn_proto::feed::v1 as feed;
 use sojourn_proto::feed::v1::explain_service_client::ExplainServiceClient;
+use sojourn_service::access::Role;
 use tonic::service::Routes;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Status};
 
-use super::login::{ConsoleError, node_starting_error};
-use super::{Console, SharedConsole};
-
-/// The timeout for the gRPC request that the console sends to carry out an operator's action.
-const OPERATOR_ACTION_TIMEOUT: Duration = Duration::from_secs(15);
+use super::SharedConsole;
+use super::login::ConsoleError;
+use super::operator::OperatorRequest;
 
 #[derive(Deserialize)]
 pub(super) struct ExplainSessionParams {
@@ -128,20 +126,9 @@ pub(super) struct LogFilterBody {
     log_filter: String,
 }
 
-impl Console {
-    /// Returns the shared console for handling a request. Fails if the node is still starting, or if the
-    /// request does not come from a logged-in operator.
-    pub(super) fn require_operator_login<'c>(
-        console: &'c SharedConsole,
-        headers: &HeaderMap,
-    ) -> Result<&'c Self, ConsoleError> {
-        let console = console.get().ok_or_else(node_starting_error)?;
-        console.login_registry.require_login(headers)?;
-        Ok(console)
-    }
-
-    fn cluster_client(&self) -> ClusterServiceClient<Routes> {
-        ClusterServiceClient::new(self.local_grpc_services.clone())
+impl OperatorRequest<'_> {
+    fn cluster_client(&self, method: &str) -> Result<ClusterServiceClient<Routes>, ConsoleError> {
+        self.grpc_services(method, Role::Operate, "").map(ClusterServiceClient::new)
     }
 }
 
@@ -150,12 +137,13 @@ pub(super) async fn explain_session(
     headers: HeaderMap,
     Json(ExplainSessionParams { namespace, session_id }): Json<ExplainSessionParams>,
 ) -> Result<Json<SessionHistoryView>, ConsoleError> {
-    let console = Console::require_operator_login(&console, &headers)?;
+    let operator = OperatorRequest::new(&console, &headers)?;
     let request =
         feed::ExplainRequest { namespace: namespace.clone(), session_id: session_id.trim().to_owned() };
-    let mut client = ExplainServiceClient::new(console.local_grpc_services.clone());
-    let explain = client.explain(request_with_timeout(request));
-    Ok(Json(console.audit_lookup("ExplainSession", &namespace, explain).await?.into()))
+    let mut client =
+        ExplainServiceClient::new(operator.grpc_services("ExplainSession", Role::Watch, &namespace)?);
+    let explain = client.explain(operator.grpc_request(request));
+    Ok(Json(operator.audit_lookup("ExplainSession", &namespace, explain).await?.into()))
 }
 
 pub(super) async fn plan_node_change(
@@ -163,10 +151,10 @@ pub(super) async fn plan_node_change(
     headers: HeaderMap,
     Json(change): Json<NodeChangeParams>,
 ) -> Result<Json<NodeChangePlanView>, ConsoleError> {
-    let console = Console::require_operator_login(&console, &headers)?;
-    let plan = console
-        .cluster_client()
-        .plan_node_change(request_with_timeout(change.into()))
+    let operator = OperatorRequest::new(&console, &headers)?;
+    let plan = operator
+        .cluster_client("PlanNodeChange")?
+        .plan_node_change(operator.grpc_request(change.into()))
         .await
         .map_err(to_console_error)?
         .into_inner();
@@ -188,17 +176,14 @@ pub(super) async fn apply_node_change(
     headers: HeaderMap,
     Json(change): Json<NodeChangeParams>,
 ) -> Result<StatusCode, ConsoleError> {
-    let console = Console::require_operator_login(&console, &headers)?;
+    let operator = OperatorRequest::new(&console, &headers)?;
+    let mut client = operator.cluster_client("ChangeNodes")?;
     tracing::info!(
         node = change.node,
         action = change.action.as_str(),
         "an operator requested a node change in the console"
     );
-    console
-        .cluster_client()
-        .change_nodes(request_with_timeout(change.into()))
-        .await
-        .map_err(to_console_error)?;
+    client.change_nodes(operator.grpc_request(change.into())).await.map_err(to_console_error)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -207,22 +192,27 @@ pub(super) async fn set_log_filter(
     headers: HeaderMap,
     Json(LogFilterBody { log_filter }): Json<LogFilterBody>,
 ) -> Result<Json<LogFilterBody>, ConsoleError> {
-    let console = Console::require_operator_login(&console, &headers)?;
-    let request = cluster::SetLogFilterRequest { log_filter };
-    let response =
-        console.cluster_client().set_log_filter(request).await.map_err(to_console_error)?.into_inner();
+    let operator = OperatorRequest::new(&console, &headers)?;
+    let request = operator.grpc_request(cluster::SetLogFilterRequest { log_filter });
+    let response = operator
+        .cluster_client("SetLogFilter")?
+        .set_log_filter(request)
+        .await
+        .map_err(to_console_error)?
+        .into_inner();
     Ok(Json(LogFilterBody { log_filter: response.log_filter }))
 }
 
-pub(super) fn request_with_timeout<T>(message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    request.set_timeout(OPERATOR_ACTION_TIMEOUT);
-    request
+impl From<Failure> for ConsoleError {
+    fn from(failure: Failure) -> Self {
+        to_console_error(failure.into_status())
+    }
 }
 
 pub(super) fn to_console_error(status: Status) -> ConsoleError {
     let code = match status.code() {
         Code::InvalidArgument => StatusCode::BAD_REQUEST,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
         Code::NotFound => StatusCode::NOT_FOUND,
         Code::FailedPrecondition | Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
         Code::Internal => StatusCode::INTERNAL_SERVER_ERROR,

@@ -7,10 +7,12 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 use sojourn_proto::access::v1 as access;
 use sojourn_proto::access::v1::access_service_client::AccessServiceClient;
+use sojourn_service::access::Role;
 
-use super::actions::{humanize_enum_name, request_with_timeout};
+use super::SharedConsole;
+use super::actions::humanize_enum_name;
 use super::login::ConsoleError;
-use super::{Console, SharedConsole};
+use super::operator::OperatorRequest;
 
 /// An API key, as JSON for the console. Times are in milliseconds since the Unix epoch, or 0 if there is none.
 #[derive(Serialize)]
@@ -31,10 +33,10 @@ pub(super) async fn list_api_keys(
     // A form on another site cannot send JSON.
     _: Json<IgnoredAny>,
 ) -> Result<Json<Vec<ApiKeyView>>, ConsoleError> {
-    let console = Console::require_operator_login(&console, &headers)?;
-    let mut client = AccessServiceClient::new(console.local_grpc_services.clone());
-    let list = client.list_api_keys(request_with_timeout(access::ListApiKeysRequest {}));
-    let keys = console.audit_lookup("ViewApiKeys", "", list).await?.keys;
+    let operator = OperatorRequest::new(&console, &headers)?;
+    let mut client = AccessServiceClient::new(operator.grpc_services("ViewApiKeys", Role::Operate, "")?);
+    let list = client.list_api_keys(operator.grpc_request(access::ListApiKeysRequest {}));
+    let keys = operator.audit_lookup("ViewApiKeys", "", list).await?.keys;
     Ok(Json(keys.into_iter().map(ApiKeyView::from).collect()))
 }
 

@@ -6,10 +6,11 @@ use axum::http::HeaderMap;
 use serde::{Deserialize, Serialize};
 use sojourn_proto::directory::v1 as directory;
 
+use super::SharedConsole;
 use super::actions::humanize_enum_name;
 use super::login::ConsoleError;
+use super::operator::OperatorRequest;
 use super::support::{UserParams, respond};
-use super::{Console, SharedConsole};
 
 #[derive(Deserialize)]
 pub(super) struct WatchErasureParams {
@@ -37,7 +38,7 @@ pub(super) async fn erase_user(
     headers: HeaderMap,
     Json(params): Json<UserParams>,
 ) -> Result<Json<ErasureView>, ConsoleError> {
-    let support = Console::require_operator_login(&console, &headers)?.support()?;
+    let support = OperatorRequest::new(&console, &headers)?.support()?;
     respond(support.erase_user(params.name()).await.map(ErasureView::from))
 }
 
@@ -46,7 +47,7 @@ pub(super) async fn watch_erasure(
     headers: HeaderMap,
     Json(params): Json<WatchErasureParams>,
 ) -> Result<Json<ErasureView>, ConsoleError> {
-    let support = Console::require_login_to_poll(&console, &headers)?.support()?;
+    let support = OperatorRequest::poll(&console, &headers)?.support()?;
     respond(support.watch_erasure(&params.namespace, &params.token).await.map(ErasureView::from))
 }
 

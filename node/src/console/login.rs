@@ -1,6 +1,7 @@
-//! Console logins, which operators need to inspect sessions and change nodes.
+//! Console logins, which operators need to inspect sessions and change nodes. An operator presents the shared
+//! password, or an API key.
 //!
-//! A password is accepted only if it did not cross a network unencrypted. It must arrive over TLS, from this
+//! Either is accepted only if it did not cross a network unencrypted. It must arrive over TLS, from this
 //! machine (through an SSH tunnel or `kubectl port-forward`), or from a proxy that reports an HTTPS connection.
 
 use std::collections::BTreeMap;
@@ -15,12 +16,14 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use futures::FutureExt;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sojourn_base::env::{Environment, Rng};
 use sojourn_base::security::PasswordStore;
 use sojourn_service::access::{AccessControl, LoginThrottleKey};
-use tokio_util::sync::CancellationToken;
+use sojourn_service::internal::{Operator, OperatorProfile};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::SharedConsole;
 
@@ -31,6 +34,8 @@ const LOGIN_IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// The maximum number of concurrent logins. At the limit, a new login evicts the least recently used one.
 const CONCURRENT_LOGINS_MAX: usize = 64;
+/// The same for one client's API keys, so that one client cannot log all other operators out.
+const LOGINS_PER_CLIENT_MAX: usize = 8;
 
 /// An HTTP error response, with a message that the console displays.
 #[derive(Debug, Serialize)]
@@ -66,13 +71,17 @@ pub(super) struct LoginRegistry {
 }
 
 struct OperatorLogin {
+    operator: Operator,
     last_used_at: Duration,
-    /// A token that is canceled when the console password changes, which invalidates this login.
-    canceled_on_password_change: CancellationToken,
+    /// Canceled when the shared password changes, or when the operator's key or grants are revoked.
+    ended: CancellationToken,
+    /// Stops the task that waits for that revocation.
+    _revocation_watch: Option<DropGuard>,
 }
 
 #[derive(Deserialize)]
 pub(super) struct LoginParams {
+    /// The shared password, or an API key.
     password: String,
 }
 
@@ -85,65 +94,104 @@ impl LoginRegistry {
         Self { console_password, access_control, env, logins_by_cookie_hash: Mutex::default() }
     }
 
-    /// Returns whether a console password is configured.
+    /// Returns whether a console password is configured, or an API key can log in.
     pub(super) fn is_login_enabled(&self) -> bool {
-        !self.console_password.is_empty()
+        !self.console_password.is_empty() || Operator::any_has_api_key(&self.access_control)
     }
 
-    /// Checks that the request has a valid login cookie, and resets that login's idle timeout. Returns a 401
-    /// error if it has none.
-    pub(super) fn require_login(&self, headers: &HeaderMap) -> Result<(), ConsoleError> {
+    /// Returns the operator of the request's login cookie, and resets that login's idle timeout. Returns a 401
+    /// error if it has no valid one.
+    pub(super) fn require_login(&self, headers: &HeaderMap) -> Result<Operator, ConsoleError> {
         self.with_valid_login(headers, |login| login.last_used_at = self.env.clock.monotonic())
             .ok_or_else(login_required_error)
     }
 
-    /// Returns whether the request has a valid login. This does not reset the idle timeout, so an unattended
+    /// Returns the operator of the request's login. This does not reset the idle timeout, so an unattended
     /// page does not stay logged in.
-    pub(super) fn has_valid_login(&self, headers: &HeaderMap) -> bool {
-        self.with_valid_login(headers, |_| ()).is_some()
+    pub(super) fn find_operator(&self, headers: &HeaderMap) -> Option<Operator> {
+        self.with_valid_login(headers, |_| ())
     }
 
-    fn with_valid_login(&self, headers: &HeaderMap, action: impl FnOnce(&mut OperatorLogin)) -> Option<()> {
+    fn with_valid_login(
+        &self,
+        headers: &HeaderMap,
+        action: impl FnOnce(&mut OperatorLogin),
+    ) -> Option<Operator> {
         let now = self.env.clock.monotonic();
         let mut active = self.logins_by_cookie_hash.lock();
         active.retain(|_, login| {
-            now.saturating_sub(login.last_used_at) < LOGIN_IDLE_TIMEOUT
-                && !login.canceled_on_password_change.is_cancelled()
+            now.saturating_sub(login.last_used_at) < LOGIN_IDLE_TIMEOUT && !login.ended.is_cancelled()
         });
-        active.get_mut(&hash_cookie(login_cookie(headers)?)).map(action)
+        // The task that cancels `ended` may not have run yet.
+        let login =
+            active.get_mut(&hash_cookie(login_cookie(headers)?)).filter(|login| login.operator.is_valid())?;
+        action(login);
+        Some(login.operator.clone())
     }
 
-    /// Checks the password and creates a login. Returns the login's cookie value.
-    async fn create_login(&self, from: SocketAddr, submitted_password: &str) -> Result<String, ConsoleError> {
+    /// Identifies an operator. For the shared password, the token is canceled when it changes.
+    async fn authenticate(
+        &self,
+        from: SocketAddr,
+        secret: &str,
+    ) -> Result<(Operator, CancellationToken), ConsoleError> {
         // Reload the password now, so that a changed one works before the next periodic reload.
         self.console_password.reload();
-        let missing = self
-            .console_password
-            .is_empty()
-            .then(|| "login is disabled because api.console_password_file is not set".to_owned());
-        if let Some(problem) = missing.or_else(|| self.console_password.load_error()) {
-            return Err(ConsoleError::new(StatusCode::SERVICE_UNAVAILABLE, problem));
+        let password_error = self.console_password.load_error();
+        let check = || {
+            let password_change =
+                self.console_password.verify("", secret.as_bytes()).filter(|_| password_error.is_none());
+            match password_change {
+                Some(ended) => Some((Operator::with_shared_password(&self.access_control), ended)),
+                None => Operator::with_api_key(&self.access_control, secret.trim().as_bytes())
+                    .map(|operator| (operator, CancellationToken::new())),
+            }
+        };
+        let source = LoginThrottleKey::new(Operator::LOGIN_METHOD, &from.to_string(), "");
+        if let Some(login) = self.access_control.run_password_check(source, check).await {
+            return Ok(login);
         }
-        let source = LoginThrottleKey::new("console login", &from.to_string(), "");
-        let canceled_on_password_change = self
-            .access_control
-            .run_password_check(source, || self.console_password.verify("", submitted_password.as_bytes()))
-            .await;
-        let canceled_on_password_change = canceled_on_password_change
-            .ok_or_else(|| ConsoleError::new(StatusCode::UNAUTHORIZED, "incorrect password"))?;
+        let disabled = (!self.is_login_enabled()).then(|| {
+            "login is disabled because api.console_password_file is not set, and no API key's client has its own grant".to_owned()
+        });
+        Err(match disabled.or(password_error) {
+            Some(problem) => ConsoleError::new(StatusCode::SERVICE_UNAVAILABLE, problem),
+            None => ConsoleError::new(StatusCode::UNAUTHORIZED, "incorrect password or API key"),
+        })
+    }
+
+    /// Returns the new login's cookie value.
+    fn create_login(&self, operator: Operator, ended: CancellationToken) -> String {
+        let revocation_watch = operator.name().map(|_| self.cancel_when_revoked(&operator, ended.clone()));
         let cookie = URL_SAFE_NO_PAD.encode(self.env.rng.with(|rng| rng.random::<[u8; 32]>()));
         let mut active = self.logins_by_cookie_hash.lock();
-        if active.len() >= CONCURRENT_LOGINS_MAX
-            && let Some(oldest) =
-                active.iter().min_by_key(|(_, login)| login.last_used_at).map(|(digest, _)| *digest)
-        {
-            active.remove(&oldest);
+        let is_own =
+            |login: &OperatorLogin| operator.name().is_some() && login.operator.name() == operator.name();
+        let is_at_own_limit = active.values().filter(|login| is_own(login)).count() >= LOGINS_PER_CLIENT_MAX;
+        if is_at_own_limit || active.len() >= CONCURRENT_LOGINS_MAX {
+            let candidates = active.iter().filter(|(_, login)| !is_at_own_limit || is_own(login));
+            if let Some(oldest) =
+                candidates.min_by_key(|(_, login)| login.last_used_at).map(|(hash, _)| *hash)
+            {
+                active.remove(&oldest);
+            }
         }
+        let last_used_at = self.env.clock.monotonic();
         active.insert(
             hash_cookie(&cookie),
-            OperatorLogin { last_used_at: self.env.clock.monotonic(), canceled_on_password_change },
+            OperatorLogin { operator, last_used_at, ended, _revocation_watch: revocation_watch },
         );
-        Ok(cookie)
+        cookie
+    }
+
+    /// Makes a revocation final for this login, even if the grants return before its next request.
+    fn cancel_when_revoked(&self, operator: &Operator, ended: CancellationToken) -> DropGuard {
+        let stop = CancellationToken::new();
+        let watch = operator.clone().wait_until_revoked().map(move |()| ended.cancel());
+        self.env
+            .spawn
+            .spawn("console.revocation", Box::pin(stop.clone().run_until_cancelled_owned(watch).map(drop)));
+        stop.drop_guard()
     }
 }
 
@@ -168,9 +216,11 @@ pub(super) async fn log_in(
             or set api.health_tls";
         return Err(ConsoleError::new(StatusCode::FORBIDDEN, message));
     }
-    let cookie = logins.create_login(from, &password).await?;
-    let secure = if is_https { "; Secure" } else { "" };
+    let (operator, ended) = logins.authenticate(from, &password).await?;
+    operator.log_in()?;
     tracing::info!(%from, "an operator logged in to the console");
+    let cookie = logins.create_login(operator, ended);
+    let secure = if is_https { "; Secure" } else { "" };
     let cookie = format!("{LOGIN_COOKIE_NAME}={cookie}; Path=/console; HttpOnly; SameSite=Strict{secure}");
     Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]).into_response())
 }
@@ -180,6 +230,15 @@ pub(super) async fn log_out(State(console): State<SharedConsole>, headers: Heade
         console.login_registry.logins_by_cookie_hash.lock().remove(&hash_cookie(cookie));
     }
     StatusCode::NO_CONTENT
+}
+
+/// Returns who is logged in, or `null`. The page polls this, so it does not extend the login.
+pub(super) async fn describe_operator(
+    State(console): State<SharedConsole>,
+    headers: HeaderMap,
+) -> Json<Option<OperatorProfile>> {
+    let operator = console.get().and_then(|console| console.login_registry.find_operator(&headers));
+    Json(operator.as_ref().map(Operator::profile))
 }
 
 pub(super) fn node_starting_error() -> ConsoleError {

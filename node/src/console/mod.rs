@@ -9,6 +9,7 @@ mod api_keys;
 mod erasure;
 mod hosts;
 mod login;
+mod operator;
 mod page;
 mod state;
 mod status_poller;
@@ -26,7 +27,7 @@ use sojourn_base::transport::{LruConnectionSlots, PeerChannels};
 use sojourn_membership::MembershipWatch;
 use sojourn_model::session::ReplicaId;
 use sojourn_service::access::AccessControl;
-use sojourn_service::internal::support::SupportService;
+use sojourn_service::service::SessionRequestService;
 use tonic::service::Routes;
 
 use self::login::LoginRegistry;
@@ -57,13 +58,13 @@ pub struct ConsoleDependencies {
     pub channels: Arc<dyn PeerChannels>,
     /// The process's logging handle, for showing recent log lines.
     pub logs: Option<Arc<LoggingHandle>>,
-    /// The password for logging in to the console. If none is set, nobody can log in.
+    /// The password for logging in to the console. If none is set, only API keys can log in.
     ///
     /// The store looks up passwords by user name, and the console uses the empty name.
     pub password_store: Arc<PasswordStore>,
     /// Whether a visitor must log in to view the cluster state and the node's log messages.
     pub requires_login_to_view: bool,
-    /// The node's access control, which the console uses to slow down repeated failed logins.
+    /// The node's access control, which authenticates and authorizes the operators.
     pub access_control: Arc<AccessControl>,
     /// The clock, randomness, network and task spawner, all of which the simulator replaces.
     pub env: Environment,
@@ -73,7 +74,7 @@ pub struct ConsoleDependencies {
 pub struct Console {
     local_grpc_services: Routes,
     /// Set separately, because the released `ConsoleDependencies` cannot gain a field.
-    support: Option<SupportService>,
+    request_service: Option<Arc<SessionRequestService>>,
     status_poller: StatusPoller,
     login_registry: LoginRegistry,
     logging_handle: Option<Arc<LoggingHandle>>,
@@ -102,7 +103,7 @@ impl Console {
             login_registry: LoginRegistry::new(password_store, access_control, env.clone()),
             status_poller: StatusPoller::new(local_grpc_services.clone(), own, membership, channels, env),
             local_grpc_services,
-            support: None,
+            request_service: None,
             logging_handle,
             anonymous_event_stream_limiter: (!requires_login_to_view)
                 .then(|| LruConnectionSlots::new(CONCURRENT_EVENT_STREAMS_MAX)),
@@ -110,8 +111,8 @@ impl Console {
         }
     }
 
-    pub(crate) fn with_support(self, support: SupportService) -> Self {
-        Self { support: Some(support), ..self }
+    pub(crate) fn with_request_service(self, service: Arc<SessionRequestService>) -> Self {
+        Self { request_service: Some(service), ..self }
     }
 }
 
@@ -128,6 +129,7 @@ pub(crate) fn console_routes(console: SharedConsole, hosts: Arc<[String]>) -> Ro
         .route("/console/events", get(stream::stream_events))
         .route("/console/login", post(login::log_in))
         .route("/console/logout", post(login::log_out))
+        .route("/console/operator", post(login::describe_operator))
         .route("/console/explain", post(actions::explain_session))
         .route("/console/find-user", post(support::find_user))
         .route("/console/user-sessions", post(support::list_sessions))

@@ -4,12 +4,13 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::extract::State;
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::sse::{Event, Sse};
 use futures::{Stream, stream};
 use serde::Serialize;
 use sojourn_base::telemetry::LogEvent;
 use sojourn_base::transport::ConnectionSlot;
+use sojourn_service::access::Role;
 
 use super::login::{ConsoleError, login_required_error, node_starting_error};
 use super::{Console, SharedConsole};
@@ -24,7 +25,7 @@ struct ConsoleUpdatePayload<'a> {
     /// The log lines that this node has written since the previous event was sent.
     log: Vec<LogEvent>,
     log_filter: Option<String>,
-    /// Whether a console password is configured.
+    /// Whether the shared password or an API key can log in.
     can_log_in: bool,
 }
 
@@ -44,14 +45,23 @@ pub(super) async fn stream_events(
     headers: HeaderMap,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, ConsoleError> {
     let started_console = console.get().ok_or_else(node_starting_error)?;
-    let headers_with_login_cookie =
-        started_console.login_registry.has_valid_login(&headers).then_some(headers);
+    let is_logged_in = started_console.login_registry.find_operator(&headers).is_some();
+    let headers_with_login_cookie = started_console.may_view_as_operator(&headers).then_some(headers);
     let slots = if headers_with_login_cookie.is_some() {
         Some(&started_console.operator_event_stream_limiter)
     } else {
         started_console.anonymous_event_stream_limiter.as_ref()
     };
-    let connection_slot = slots.ok_or_else(login_required_error)?.acquire().await;
+    let connection_slot = match slots {
+        Some(slots) => slots.acquire().await,
+        None if is_logged_in => {
+            return Err(ConsoleError::new(
+                StatusCode::FORBIDDEN,
+                "viewing the cluster requires the operate role",
+            ));
+        }
+        None => return Err(login_required_error()),
+    };
     let stream_state = EventStreamState {
         console,
         last_sent_log_line_number: 0,
@@ -66,7 +76,7 @@ pub(super) async fn stream_events(
         let console = stream_state.console.get()?;
         if stream_state.connection_slot.eviction_token.is_cancelled()
             || stream_state.headers_with_login_cookie.as_ref().is_some_and(|headers_with_login_cookie| {
-                !console.login_registry.has_valid_login(headers_with_login_cookie)
+                !console.may_view_as_operator(headers_with_login_cookie)
             })
         {
             return None;
@@ -77,6 +87,13 @@ pub(super) async fn stream_events(
 }
 
 impl Console {
+    /// Other operators see only what an anonymous viewer sees.
+    fn may_view_as_operator(&self, headers: &HeaderMap) -> bool {
+        self.login_registry
+            .find_operator(headers)
+            .is_some_and(|operator| operator.caller().has_role(Role::Operate, ""))
+    }
+
     async fn build_next_server_sent_event(&self, last_log_number: &mut u64) -> Event {
         let log = self
             .logging_handle

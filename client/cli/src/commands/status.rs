@@ -191,6 +191,7 @@ fn node_status_to_json(view: &NodeStatusView) -> serde_json::Value {
         "commit": status.commit, "minority": status.minority,
         "clock_offset_ms": status.clock_offset_ms, "peers": peers,
         "in_sync": status.in_sync.as_ref().map(in_sync_to_json),
+        "audit_log_failing_since_ms": status.audit_log_failure.as_ref().map(|failure| failure.since_ms),
     })
 }
 

@@ -22,6 +22,7 @@ pub(crate) enum ProblemKind {
     LinksDown,
     NotReady,
     StatusUnavailable,
+    AuditLogFailed,
     ReloadFailed,
     SettingsDiffer,
     ReplicationLag,

@@ -1,6 +1,8 @@
 //! The `sojourn doctor` command, which diagnoses problems in a cluster. `status` and `top` show the same
 //! findings.
 
+mod audit_log;
+mod certificates;
 mod connectivity;
 mod finding;
 mod in_sync;
@@ -75,7 +77,9 @@ pub(crate) fn diagnose_cluster(views: &[NodeStatusView], now_ms: u64) -> Vec<Fin
     let connectivity = ClusterConnectivity::from_node_views(views);
     let mut findings = network::find_network_problems(&connectivity);
     findings.extend(in_sync::find_excluded_nodes(&connectivity));
-    findings.extend(nodes::find_node_problems(views, now_ms));
+    findings.extend(nodes::find_node_problems(views));
+    findings.extend(audit_log::find_failed_audit_logs(views, now_ms));
+    findings.extend(certificates::find_expiring_certificates(views, now_ms));
     findings.extend(settings::find_failed_reloads(views));
     findings.extend(settings::find_differing_settings(views));
     findings.sort_by_key(|finding| finding.cause);

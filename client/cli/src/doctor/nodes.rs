@@ -14,9 +14,6 @@ use crate::time_format::format_duration_ms;
 /// It is well below the offset at which a node stops serving.
 const CLOCK_OFFSET_WARNING_THRESHOLD_MS: u64 = 100;
 
-/// A certificate is reported as a problem if it expires within this many milliseconds (30 days).
-const CERTIFICATE_EXPIRY_WARNING_THRESHOLD_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
-
 /// The free disk space, in bytes, below which a node is reported as low on space. The replication log and the
 /// database can grow by about this much before any space is reclaimed.
 const DISK_FREE_BYTES_MIN: u64 = 1 << 30;
@@ -24,7 +21,11 @@ const DISK_FREE_BYTES_MIN: u64 = 1 << 30;
 /// The replication lag to a connected peer, in milliseconds, above which a node is reported as lagging.
 const REPLICATION_LAG_WARNING_THRESHOLD_MS: u64 = 5_000;
 
-pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<Finding> {
+/// Text that identifies the warnings which other checks report in more detail.
+const WARNINGS_WITH_OWN_FINDING: [&str; 3] =
+    ["certificate expires", "certificate has expired", "the audit log cannot be written"];
+
+pub(super) fn find_node_problems(views: &[NodeStatusView]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (reason, nodes) in group_nodes_by_status_message(views, |status| status.not_ready_reasons.clone()) {
         findings.push(
@@ -90,23 +91,8 @@ pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<F
             )
         }),
     );
-    let expiry = |status: &GetStatusResponse| describe_imminent_certificate_expiry(status, now_ms);
-    findings.extend(
-        build_finding_for_affected_nodes(
-            views,
-            ProblemKind::CertificateExpiry,
-            "the certificate expires soon",
-            expiry,
-        )
-        .map(|finding| {
-            finding
-                .with_user_impact("Once it has expired, the node stops serving.")
-                .with_remedy("Install a renewed certificate.")
-        }),
-    );
     for (warning, nodes) in group_nodes_by_status_message(views, |status| status.warnings.clone()) {
-        // Certificates have their own finding above.
-        if !warning.contains("certificate expires") {
+        if !WARNINGS_WITH_OWN_FINDING.iter().any(|text| warning.contains(text)) {
             findings.push(Finding::new(ProblemKind::NodeWarning, format_truncated_list(nodes), warning));
         }
     }
@@ -133,7 +119,7 @@ fn group_nodes_by_status_message(
 /// Builds one finding that lists all nodes with the given `problem`, or returns `None` if no node has it.
 /// `describe_value` returns `None` for a healthy node, and otherwise the measured value as text, such as the
 /// clock offset.
-fn build_finding_for_affected_nodes(
+pub(super) fn build_finding_for_affected_nodes(
     views: &[NodeStatusView],
     cause: ProblemKind,
     problem: &str,
@@ -169,14 +155,6 @@ fn describe_low_disk_space(status: &GetStatusResponse) -> Option<String> {
     let free_bytes = status.disk_free_bytes?;
     (free_bytes < status.disk_bytes.max(DISK_FREE_BYTES_MIN))
         .then(|| format!("{} free", format_byte_size(free_bytes)))
-}
-
-fn describe_imminent_certificate_expiry(status: &GetStatusResponse, now_ms: u64) -> Option<String> {
-    // Older releases report 0.
-    let expires_at_ms = Some(status.certificate_expires_at_ms).filter(|at_ms| *at_ms > 0)?;
-    let remaining_ms = expires_at_ms.saturating_sub(now_ms);
-    (remaining_ms < CERTIFICATE_EXPIRY_WARNING_THRESHOLD_MS)
-        .then(|| format!("in {}", format_duration_ms(remaining_ms)))
 }
 
 /// Finds the nodes whose links the upgraded nodes reject. To all other checks, this looks like a network fault.

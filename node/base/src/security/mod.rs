@@ -1,6 +1,7 @@
 //! Certificate identities, TLS configuration, passwords, and the cluster's secret keys.
 
 pub(crate) mod certificate;
+pub(crate) mod expiry;
 mod fingerprint;
 mod id_keys;
 pub mod identity;

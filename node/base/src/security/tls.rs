@@ -31,7 +31,7 @@ use crate::env::Clock;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// How many days before its certificate expires a node starts to log warnings.
+/// The most days before a certificate expires that a node warns of it. Short-lived certificates get less notice.
 pub const CERTIFICATE_EXPIRY_WARNING_DAYS: u64 = 30;
 
 /// The paths of a node's TLS files.
@@ -198,6 +198,13 @@ impl NodeTls {
     #[must_use]
     pub fn trust_summary(&self) -> Arc<TrustSummary> {
         self.configs.borrow().trust_summary.clone()
+    }
+
+    /// Unstable. Returns when the node's certificate expires, and when to warn of that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn certificate_expiry(&self) -> super::expiry::CertificateExpiry {
+        super::expiry::CertificateExpiry { port: None, validity_ms: self.certificate_validity_ms() }
     }
 
     /// Returns the number of whole days until the node's certificate expires.

@@ -3,6 +3,7 @@
 mod adoption;
 mod erasure;
 mod policies;
+mod policy_audit;
 mod principals;
 mod service;
 

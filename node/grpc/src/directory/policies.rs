@@ -4,7 +4,9 @@ use sojourn_model::directory::NamespacePolicy;
 use sojourn_model::session::Key;
 use sojourn_proto::directory::v1 as pb;
 use sojourn_service::coordinator::Deadline;
+use sojourn_service::service::RequestPermit;
 
+use super::policy_audit::describe_policy_change;
 use crate::convert;
 use crate::handler::RequestHandler;
 use crate::status::Failure;
@@ -30,12 +32,15 @@ impl RequestHandler {
 
     pub(super) async fn set_policy(
         &self,
+        permit: &RequestPermit<'_>,
         request: pb::SetPolicyRequest,
         deadline: Deadline,
     ) -> Result<pb::SetPolicyResponse, Failure> {
         let mut policy = decode_policy(&request.preset, request.policy.unwrap_or_default())?;
         policy.token_claims = request.token_claims.map(|claims| claims.attributes);
         let options = convert::decode_write_options(request.options)?;
+        let old = self.coordinator.policy(&request.namespace).await?;
+        permit.audit_values(describe_policy_change(&old, &policy));
         let policy = self.coordinator.set_policy(&request.namespace, &policy, options, deadline).await?;
         Ok(pb::SetPolicyResponse {
             policy: Some(encode_policy(&policy)),
@@ -129,7 +134,7 @@ fn decode_policy(preset: &str, overrides: pb::Policy) -> Result<NamespacePolicy,
     Ok(policy)
 }
 
-fn encode_policy(policy: &NamespacePolicy) -> pb::Policy {
+pub(super) fn encode_policy(policy: &NamespacePolicy) -> pb::Policy {
     pb::Policy {
         version: policy.version,
         idle_timeout_ms: policy.idle_timeout_ms,

@@ -51,6 +51,6 @@ unary! {
     end_namespace: EndNamespaceRequest -> EndNamespaceResponse by revoke_namespace;
     receipt: ReceiptRequest -> ReceiptResponse by get_user_logout_status_by_region;
     get_policy: GetPolicyRequest -> GetPolicyResponse by get_policy;
-    set_policy: SetPolicyRequest -> SetPolicyResponse by set_policy;
+    set_policy: SetPolicyRequest -> SetPolicyResponse by set_policy with permit;
     list_policies: ListPoliciesRequest -> ListPoliciesResponse by list_policies;
 }

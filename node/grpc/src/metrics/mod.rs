@@ -5,6 +5,7 @@ mod backup;
 mod in_sync;
 mod oidc;
 mod page;
+mod security;
 mod settings;
 
 use std::sync::Arc;
@@ -49,6 +50,7 @@ impl Metrics {
         self.add_in_sync_metrics(&mut page, &membership);
         self.add_settings_metrics(&mut page, &membership);
         self.add_node_metrics(&mut page, &membership);
+        self.add_security_metrics(&mut page);
         page.render()
     }
 

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use sojourn_base::internal::CertificateExpiry;
 use sojourn_membership::{Membership, NodeState};
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::cluster::v1::{NodeGroup, ReloadFailure, SettingDifference};
@@ -29,6 +30,8 @@ pub struct LocalSettings {
     pub region_digests: BTreeMap<&'static str, [u8; 32]>,
     /// The error of each file that could not be reloaded, by setting.
     pub reload_errors: BTreeMap<String, String>,
+    /// The certificates of the ports that do not use the node's.
+    pub port_certificates: Vec<CertificateExpiry>,
 }
 
 /// What a node knows about its own security settings, and those of its peers.
@@ -43,6 +46,10 @@ impl SettingsMonitor {
     /// Replaces this node's settings, and notifies the peers if they have changed.
     pub fn publish(&self, settings: LocalSettings) {
         self.local.send_if_modified(|current| std::mem::replace(current, settings) != *current);
+    }
+
+    pub(super) fn port_certificates(&self) -> Vec<CertificateExpiry> {
+        self.local.borrow().port_certificates.clone()
     }
 
     pub(super) fn reload_failures(&self) -> Vec<ReloadFailure> {

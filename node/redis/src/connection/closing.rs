@@ -30,7 +30,7 @@ pub(super) enum CloseCondition {
     WhenIdle,
     BetweenCommands,
     Immediately,
-    /// It uses too much buffer memory, and gets no more replies.
+    /// It uses too much buffer memory or its access was revoked, and it gets no more replies.
     Evicted,
 }
 

@@ -1,11 +1,12 @@
-//! Authenticates a connection, and closes it when its password changes.
+//! Authenticates a connection, and closes it when its password changes or its access is revoked.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use sojourn_base::transport::ConnectionSlot;
 use sojourn_service::access::{Caller, ClientConcurrencyPermit, LoginThrottleKey};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Connection;
 use crate::client::ClientContext;
@@ -23,6 +24,8 @@ pub(super) const TIME_TO_AUTHENTICATE_MAX: Duration = Duration::from_secs(30);
 pub(super) struct LoginState {
     user_name: String,
     _connection_limit_guard: Option<ClientConcurrencyPermit>,
+    /// Stops the task that waits for the user's grants to be revoked.
+    _revocation_watch: Option<DropGuard>,
     pub(super) password_change_signal: CancellationToken,
 }
 
@@ -98,8 +101,23 @@ impl Connection {
         self.login_state = LoginState {
             user_name: user.to_owned(),
             _connection_limit_guard: guard,
+            _revocation_watch: Some(self.close_when_revoked(caller)),
             ..LoginState::default()
         };
         Ok(())
+    }
+
+    /// Closes the connection when `caller` loses its last grant, until the result is dropped. A separate task waits
+    /// for that, so that commands do not pay for it.
+    fn close_when_revoked(&self, caller: &Caller) -> DropGuard {
+        let revoked = caller.wait_until_revoked();
+        let abort = self.abort.clone();
+        let stop = CancellationToken::new();
+        let watch = stop.clone().run_until_cancelled_owned(async move {
+            revoked.await;
+            abort.cancel();
+        });
+        self.client_context.server_state.env.spawn.spawn("redis.revocation", Box::pin(watch.map(drop)));
+        stop.drop_guard()
     }
 }

@@ -74,6 +74,8 @@ pub(super) struct Connection {
     /// A one-time signal that the client has authenticated, which stops the login timeout. The signal is sent
     /// by canceling this token.
     canceled_on_first_login: CancellationToken,
+    /// Closes the connection without further replies, because it was evicted or its user's access was revoked.
+    abort: CancellationToken,
     /// The memory that the read buffer, the unsent replies and the `MULTI` queue use, as counted against the
     /// node's limit for client buffers.
     buffer_memory_usage: BufferMemoryGuard,
@@ -101,6 +103,7 @@ impl Connection {
         let mut connection = Self {
             id,
             advertised_address,
+            abort: client_context.buffer_memory_account.close_connection_token().child_token(),
             buffer_memory_usage: client_context.buffer_memory_account.track_memory(0),
             client_context,
             client_name: Bytes::new(),
@@ -171,7 +174,7 @@ impl Connection {
         let queue_timeout = self.client_context.server_state.key_service.settings().queue_timeout;
         // Eviction interrupts only waits for the client. It never interrupts a command, because a commit at
         // several owners must not stop halfway.
-        let evicted = self.client_context.buffer_memory_account.close_connection_token().clone();
+        let evicted = self.abort.clone();
         let mut close_schedule = CloseSchedule::new(disconnect, evicted.clone());
         loop {
             let has_commands = !self.is_closing && self.try_parse_commands(&mut reader);
@@ -295,8 +298,7 @@ async fn next_pubsub_message(subscriber: &mut Option<Subscriber>) -> Option<Repl
     }
 }
 
-/// Writes `output` to the client. Returns `false` if the write times out, or if `evicted` is canceled because
-/// the connection uses too much buffer memory.
+/// Writes `output` to the client. Returns `false` if the write times out, or if `evicted` is canceled.
 ///
 /// A failed write only discards the output. The client has hung up, but its remaining commands may include a
 /// logout. The connection ends when they have been read.

@@ -33,6 +33,13 @@ impl Replication {
         }
         regions
     }
+
+    /// Unstable. Returns the usage that a peer has last reported, or `None` if this node has no link to it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn peer_resource_usage(&self, peer: ReplicaId) -> Option<ResourceUsage> {
+        self.context.state.lock().current_link(peer).map(|link| link.received_usage)
+    }
 }
 
 impl ReplicationContext {

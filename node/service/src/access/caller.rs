@@ -6,11 +6,15 @@ use std::sync::Arc;
 use sojourn_base::status::{Failure, Reason};
 
 use super::grants::Quota;
-use super::methods::{audited_method_name, grpc_priority};
+use super::methods::{audited_method_name, grpc_priority, only_removes_access};
 use super::usage::{ConcurrencyCounter, PerClientLimiters};
 use super::{AccessControl, ClientConcurrencyPermit, Grants, OUTCOME_OK, Role, sanitize_namespace};
 use crate::audit::AuditEntry;
+use crate::audit::record::ChangedValues;
 use crate::coordinator::RequestPriority;
+
+/// The client in the audit log for the console's shared password. It is not a valid name, so no real client can have it.
+const SHARED_CONSOLE_CLIENT: &str = "(console)";
 
 /// The sender of a request. Its methods enforce the sender's grants and limits.
 #[derive(Clone)]
@@ -19,6 +23,8 @@ pub struct Caller {
     /// The client's name, or `None` if the sender is another node or this process.
     pub(super) client_name: Option<Arc<str>>,
     pub(super) usage: Option<Arc<PerClientLimiters>>,
+    /// Whether the sender has logged in with the console's shared password.
+    pub(super) is_shared_console_login: bool,
 }
 
 impl Caller {
@@ -96,7 +102,9 @@ impl Caller {
 
     /// Returns whether the client has `role` in `namespace`. The check is neither rate limited nor audited.
     pub fn has_role(&self, role: Role, namespace: &str) -> bool {
-        self.client_and_grants().is_none_or(|(client, grants)| grants.allows(client, role, Some(namespace)))
+        self.client_and_grants().is_none_or(|(client, grants)| {
+            grants.allows(client, role, (role != Role::Operate).then_some(namespace))
+        })
     }
 
     /// Returns the namespaces in which the client has `role`, and whether that list is complete. The list is
@@ -112,6 +120,33 @@ impl Caller {
         self.access_control
             .wait_for_grants_condition(|| self.require_role(method, role, namespace).err())
             .await
+    }
+
+    /// Unstable. Completes when the client loses its last grant, like [`AccessControl::wait_until_grants_revoked`]. It
+    /// also notices a revocation before its first poll.
+    #[doc(hidden)]
+    pub fn wait_until_revoked(&self) -> impl Future<Output = ()> + use<> {
+        let caller = self.clone();
+        let had_grant = caller.has_any_grant();
+        async move {
+            let access = &caller.access_control;
+            access.wait_for_grants_condition(|| (had_grant || caller.has_any_grant()).then_some(())).await;
+            access.wait_for_grants_condition(|| (!caller.has_any_grant()).then_some(())).await;
+        }
+    }
+
+    fn has_any_grant(&self) -> bool {
+        self.client_and_grants().is_none_or(|(client, grants)| grants.has_any_grant(client))
+    }
+
+    /// Checks that the client has `role` in at least one namespace.
+    pub(crate) fn require_role_anywhere(&self, method: &str, role: Role) -> Result<(), Failure> {
+        match self.client_and_grants() {
+            Some((client, grants)) if !grants.allows(client, role, None) => {
+                Err(self.access_control.deny_request(client, method, role, None))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Counts a new Redis connection until the returned guard is dropped. Fails if the client has reached its
@@ -229,27 +264,55 @@ impl Caller {
     /// request is not audited.
     ///
     /// # Errors
-    /// Fails if the audit log cannot be written and `audit.on_failure` is `refuse`.
+    /// Fails if the audit log cannot be written and `audit.on_failure` is `refuse`, unless the method only removes access.
     pub fn begin_audit(&self, method: &str, namespace: &str) -> Result<Option<AuditEntry>, Failure> {
+        self.begin_audit_of(method, namespace, false)
+    }
+
+    /// Unstable. Like [`Self::begin_audit`]. Set `is_exempt` if the request's content shows that it grants no access, so
+    /// that an unwritable log does not reject it.
+    #[doc(hidden)]
+    pub fn begin_audit_of(
+        &self,
+        method: &str,
+        namespace: &str,
+        is_exempt: bool,
+    ) -> Result<Option<AuditEntry>, Failure> {
         let (Some(audit), Some(method)) = (&self.access_control.audit_log, audited_method_name(method))
         else {
             return Ok(None);
         };
-        audit.enforce_write_failure_policy()?;
-        let client = self.client_name.as_deref().unwrap_or_default().to_owned();
+        if !is_exempt && !only_removes_access(method) {
+            audit.enforce_write_failure_policy()?;
+        }
+        let client = self.audited_name().to_owned();
         let method = method.to_owned();
         let namespace = sanitize_namespace(namespace).to_owned();
         Ok(Some(AuditEntry { client, method, namespace, ..AuditEntry::default() }))
     }
 
+    pub(super) fn audited_name(&self) -> &str {
+        if self.is_shared_console_login { SHARED_CONSOLE_CLIENT } else { self.name().unwrap_or_default() }
+    }
+
     /// Writes the audit entry of a completed request. `error_reason` is `None` if the request succeeded.
     pub fn finish_audit(&self, entry: Option<AuditEntry>, error_reason: Option<&str>) {
-        if let Some(entry) = entry {
-            self.access_control.record_audit_entry(AuditEntry {
-                outcome: error_reason.unwrap_or(OUTCOME_OK).to_owned(),
-                ..entry
-            });
-        }
+        self.finish_audit_of_change(entry, None, error_reason);
+    }
+
+    /// Unstable. Like [`Self::finish_audit`], with the values of a settings change.
+    #[doc(hidden)]
+    pub fn finish_audit_of_change(
+        &self,
+        entry: Option<AuditEntry>,
+        values: Option<ChangedValues>,
+        error_reason: Option<&str>,
+    ) {
+        let Some((audit, entry)) = self.access_control.audit_log.as_ref().zip(entry) else { return };
+        // A change that timed out may have been applied. An invalid one was not, and could contain a pasted secret.
+        let values = values.filter(|_| error_reason != Some(Reason::InvalidField.as_str()));
+        let outcome = error_reason.unwrap_or(OUTCOME_OK).to_owned();
+        audit.record_change(AuditEntry { outcome, ..entry }, values);
     }
 
     /// Returns whether the client has any role in `namespace`. Responses that list namespaces omit those in

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::Guard;
+use serde::Serialize;
 
 use super::cluster_rules::{ClusterRules, RedisRule};
 use super::key_table::KeyTable;
 use super::{AccessControl, ApiKeyEntry, ApiKeyFile, Grants};
+use crate::audit::record::ChangedValues;
 
 #[derive(Default)]
 pub(super) struct RuleSources {
@@ -29,14 +31,26 @@ pub(crate) struct EffectiveRules {
 impl AccessControl {
     /// Replaces the grants file's content. The change applies immediately, including to open streams and connections.
     pub fn replace_grants(&self, grants: Grants) {
-        self.change_sources(|sources| sources.grants_file = Some(grants));
-        self.record_reload("grants");
+        let new = grants.permissions_by_client();
+        let mut replaced = None;
+        self.change_sources(|sources| replaced = sources.grants_file.replace(grants));
+        let old = replaced.as_ref().map(Grants::permissions_by_client).unwrap_or_default();
+        self.record_reload("grants", Some(differing_entries(&old, &new)));
     }
 
     /// Replaces the keys file's content. The change applies immediately, including to open streams.
     pub fn replace_api_keys(&self, file: &ApiKeyFile) {
-        self.change_sources(|sources| sources.keys_file.clone_from(&file.keys));
-        self.record_reload("api_keys");
+        let mut replaced = Vec::new();
+        self.change_sources(|sources| {
+            replaced = std::mem::replace(&mut sources.keys_file, file.keys.clone())
+        });
+        let clients_by_id = |keys: &[ApiKeyEntry]| -> BTreeMap<_, _> {
+            keys.iter().map(|key| (key.id.clone(), key.client.clone())).collect()
+        };
+        self.record_reload(
+            "api_keys",
+            Some(differing_entries(&clients_by_id(&replaced), &clients_by_id(&file.keys))),
+        );
     }
 
     pub(super) fn change_sources(&self, change: impl FnOnce(&mut RuleSources)) {
@@ -71,4 +85,15 @@ impl AccessControl {
         let rules = self.effective_rules();
         (rules.version != version).then(|| (rules.version, rules.redis.clone()))
     }
+}
+
+/// Describes a reload by the entries that it has added, changed or removed.
+fn differing_entries<T: PartialEq + Serialize>(
+    old: &BTreeMap<String, T>,
+    new: &BTreeMap<String, T>,
+) -> ChangedValues {
+    let [old, new] = [(old, new), (new, old)].map(|(entries, others)| {
+        entries.iter().filter(|(name, value)| others.get(*name) != Some(*value)).collect::<BTreeMap<_, _>>()
+    });
+    ChangedValues::new(old, new)
 }

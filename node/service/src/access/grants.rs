@@ -257,6 +257,16 @@ impl Grants {
         names.map(|name| (name.as_str(), self.cluster_grants_by_client.contains_key(name))).collect()
     }
 
+    /// Returns whether an entry names `client` itself, instead of `*`, and gives it a grant.
+    pub(super) fn has_own_grant(&self, client: &str) -> bool {
+        let grants = self.cluster_grants_by_client.get(client).or_else(|| self.grants_by_client.get(client));
+        grants.is_some_and(|grants| !grants.is_empty())
+    }
+
+    pub(super) fn permissions_by_client(&self) -> BTreeMap<String, Permissions> {
+        self.clients().into_keys().map(|client| (client.to_owned(), self.permissions(client))).collect()
+    }
+
     pub(crate) fn permissions(&self, client: &str) -> Permissions {
         let mut permissions = Permissions::new();
         let cluster_wide = [String::new()];

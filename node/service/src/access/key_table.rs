@@ -87,7 +87,7 @@ impl KeyTable {
         self.revocation_times_by_id.contains_key(id) || self.keys_by_hash.values().any(|key| key.id == id)
     }
 
-    fn find_valid(&self, hash: &str, now_ms: u64) -> Result<&KnownKey, Failure> {
+    pub(super) fn find_valid(&self, hash: &str, now_ms: u64) -> Result<&KnownKey, Failure> {
         let problem = match self.keys_by_hash.get(hash) {
             None => "the API key is unknown to this node, or was revoked",
             Some(key) if self.revocation_times_by_id.contains_key(&key.id) => "the API key was revoked",
@@ -120,20 +120,27 @@ impl AccessControl {
         Ok(AuthenticatedApiKey { client: key.client.clone(), hash })
     }
 
+    /// Like [`Self::authenticate_api_key`], for a caller that audits failures itself.
+    pub(super) fn find_api_key(&self, key: &[u8]) -> Option<AuthenticatedApiKey> {
+        let hash = hash_key(key);
+        let client = self.effective_rules().keys.find_valid(&hash, self.clock.wall_ms()).ok()?.client.clone();
+        Some(AuthenticatedApiKey { client, hash })
+    }
+
     /// Waits until `key` no longer identifies its client, and returns the error for its open requests.
     pub async fn wait_until_api_key_revoked(&self, key: &AuthenticatedApiKey) -> Failure {
-        self.wait_for_grants_condition(|| {
-            let now_ms = self.clock.wall_ms();
-            match self.effective_rules().keys.find_valid(&key.hash, now_ms) {
-                Ok(known) if known.client == key.client => {
-                    // An open stream counts as a use.
-                    known.last_used_at_ms.store(now_ms, Ordering::Relaxed);
-                    None
-                }
-                Ok(_) => Some(Failure::new(Reason::BadApiKey, "the API key was revoked")),
-                Err(failure) => Some(failure),
-            }
-        })
-        .await
+        self.wait_for_grants_condition(|| self.recheck_api_key(key).err()).await
+    }
+
+    /// Checks that `key` still identifies its client. An open stream or a console login counts as a use.
+    pub(super) fn recheck_api_key(&self, key: &AuthenticatedApiKey) -> Result<(), Failure> {
+        let now_ms = self.clock.wall_ms();
+        let rules = self.effective_rules();
+        let known = rules.keys.find_valid(&key.hash, now_ms)?;
+        if known.client != key.client {
+            return Err(Failure::new(Reason::BadApiKey, "the API key was revoked"));
+        }
+        known.last_used_at_ms.store(now_ms, Ordering::Relaxed);
+        Ok(())
     }
 }

@@ -195,6 +195,25 @@ const AUDITED_METHODS: &[&str] = &[
 const CONSOLE_LOOKUPS: [&str; 6] =
     ["FindUser", "ViewSessions", "WatchLogout", "WatchErasure", "ViewApiKeys", "ExplainSession"];
 
+/// The audited methods that are served even if the audit log cannot be written. They only remove access, or report how
+/// far a removal has replicated.
+const ACCESS_REMOVING_METHODS: &[&str] = &[
+    "Revoke",
+    "EndSession",
+    "EndAllSessions",
+    "EndNamespace",
+    "ErasePrincipal",
+    "BackchannelLogout",
+    "RevokeApiKey",
+    "WatchLogout",
+    "WatchErasure",
+];
+
+/// Returns whether every request to the method only removes access.
+pub(super) fn only_removes_access(path: &str) -> bool {
+    ACCESS_REMOVING_METHODS.contains(&short_method_name(path))
+}
+
 /// Returns the method name without its service prefix if the method is audited, and `None` otherwise.
 pub(super) fn audited_method_name(path: &str) -> Option<&str> {
     let name = short_method_name(path);
@@ -286,6 +305,14 @@ mod tests {
     fn transport_agrees_on_which_methods_are_logouts() {
         for (path, _) in METHOD_ROLES {
             assert_eq!(grpc_priority(path) == Logout, is_logout_method(path), "{path}");
+        }
+    }
+
+    #[test]
+    fn no_logout_depends_on_the_audit_log() {
+        // The content of `SetGrants` decides.
+        for (path, _) in METHOD_ROLES.iter().filter(|(path, _)| !path.ends_with("/SetGrants")) {
+            assert_eq!(grpc_priority(path) == Logout, only_removes_access(path), "{path}");
         }
     }
 

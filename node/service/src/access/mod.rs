@@ -10,6 +10,7 @@ mod grants;
 pub(crate) mod key_table;
 mod logins;
 pub(crate) mod methods;
+pub(crate) mod operators;
 pub(crate) mod permissions;
 mod rules_record;
 mod usage;
@@ -45,6 +46,7 @@ use self::methods::{sanitize_request_path_for_audit, short_method_name};
 use self::permissions::WILDCARD;
 use self::rules_record::RulesRecord;
 use self::usage::PerClientLimiters;
+use crate::audit::record::ChangedValues;
 use crate::audit::{AuditEntry, AuditLog};
 
 /// The maximum number of clients whose usage is tracked. When it is exceeded, all usage counters are reset.
@@ -101,15 +103,24 @@ impl AccessControl {
         if let Some(audit) = &self.audit_log {
             audit.set_key(key);
         }
-        self.record_reload("keys");
+        self.record_reload("keys", None);
     }
 
-    fn record_reload(&self, file: &str) {
-        self.record_audit_entry(AuditEntry {
-            method: file.to_owned(),
-            outcome: OUTCOME_OK.to_owned(),
-            ..AuditEntry::default()
-        });
+    /// Unstable. Returns the audit log, if the node has one.
+    #[doc(hidden)]
+    pub fn audit_log(&self) -> Option<&AuditLog> {
+        self.audit_log.as_deref()
+    }
+
+    fn record_reload(&self, file: &str, values: Option<ChangedValues>) {
+        if let Some(audit) = &self.audit_log {
+            let entry = AuditEntry {
+                method: file.to_owned(),
+                outcome: OUTCOME_OK.to_owned(),
+                ..AuditEntry::default()
+            };
+            audit.record_change(entry, values);
+        }
     }
 
     fn record_audit_entry(&self, entry: AuditEntry) {
@@ -185,7 +196,12 @@ impl AccessControl {
     /// Unstable. Returns the unrestricted caller for the cluster's own requests.
     #[doc(hidden)]
     pub fn internal_caller(self: &Arc<Self>) -> Caller {
-        Caller { access_control: self.clone(), client_name: None, usage: None }
+        Caller {
+            access_control: self.clone(),
+            client_name: None,
+            usage: None,
+            is_shared_console_login: false,
+        }
     }
 
     /// Unstable. Returns the caller for a request that has no identity, which is a client with an empty name.
@@ -204,7 +220,12 @@ impl AccessControl {
     pub fn caller_for_client(self: &Arc<Self>, name: &str) -> Caller {
         let client: Arc<str> = name.into();
         let usage = self.grants().is_some().then(|| self.client_usage(&client));
-        Caller { access_control: self.clone(), client_name: Some(client), usage }
+        Caller {
+            access_control: self.clone(),
+            client_name: Some(client),
+            usage,
+            is_shared_console_login: false,
+        }
     }
 
     fn client_usage(&self, client: &Arc<str>) -> Arc<PerClientLimiters> {

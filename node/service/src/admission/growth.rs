@@ -13,6 +13,8 @@ use sojourn_proto::replication::v1::ResourceUsage;
 use sojourn_replication::Replication;
 
 use super::shortage::{Resource, Restriction, Shortage};
+use crate::access::AccessControl;
+use crate::audit::AuditLog;
 use crate::coordinator::RequestCoordinator;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -100,13 +102,20 @@ impl GrowthGuard {
 }
 
 /// Keeps the coordinator's guard up to date. Never returns.
-pub(crate) async fn watch_resources(coordinator: Arc<RequestCoordinator>, replication: Arc<Replication>) {
+pub(crate) async fn watch_resources(
+    coordinator: Arc<RequestCoordinator>,
+    replication: Arc<Replication>,
+    access_control: Arc<AccessControl>,
+) {
     let engine = &coordinator.engine;
     let region = coordinator.router.local_region();
     let disk_timeout = Duration::from_millis(engine.config().disk_timeout_ms);
     loop {
-        let usage =
-            ResourceUsage { disk_percent: engine.disk_percent(), memory_percent: engine.memory_percent() };
+        let usage = ResourceUsage {
+            disk_percent: engine.disk_percent(),
+            memory_percent: engine.memory_percent(),
+            rejects_audited_requests: access_control.audit_log().is_some_and(AuditLog::rejects_requests),
+        };
         let node_count = coordinator
             .router
             .membership()

@@ -142,8 +142,9 @@ mod tests {
     #[test]
     fn one_full_node_or_another_region_blocks_no_login() {
         let restriction = |region: &str, percents: &[u32]| {
-            let nodes =
-                percents.iter().map(|&disk_percent| ResourceUsage { disk_percent, memory_percent: 0 });
+            let nodes = percents
+                .iter()
+                .map(|&disk_percent| ResourceUsage { disk_percent, ..ResourceUsage::default() });
             Shortage::of_space(&BTreeMap::from([(region.to_owned(), nodes.collect())]), "eu", percents.len())
                 .map(|it| it.restriction)
         };

@@ -7,6 +7,8 @@ use std::fmt::Write as _;
 
 use serde::{Deserialize, Serialize};
 
+use super::record::AuditRecord;
+
 /// The JSON text that starts the last field of each audit log line. The field, named `seal`, contains the MAC
 /// that links the line to the previous line.
 const MAC_FIELD_JSON_PREFIX: &str = ",\"seal\":\"";
@@ -71,7 +73,7 @@ struct UnsignedAuditLine<'a> {
     #[serde(rename = "format")]
     format_version: u32,
     #[serde(flatten)]
-    entry: &'a AuditEntry,
+    entry: &'a AuditRecord,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "previous")]
     previous_line_mac: Option<&'a str>,
@@ -156,7 +158,7 @@ impl HashChain {
     /// Formats `entry` as the next audit log line, including its MAC and line break, and makes that line the
     /// end of the hash chain. Set `starts_file` for a file's first line, which must also include the previous
     /// line's MAC.
-    pub(super) fn append_line(&mut self, entry: &AuditEntry, starts_file: bool) -> String {
+    pub(super) fn append_line(&mut self, entry: &AuditRecord, starts_file: bool) -> String {
         self.last_line_number += 1;
         let line = UnsignedAuditLine {
             line_number: self.last_line_number,

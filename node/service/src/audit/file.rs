@@ -6,7 +6,8 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use super::AuditConfig;
-use super::chain::{AuditEntry, HashChain, ParsedLine, is_torn_line};
+use super::chain::{HashChain, ParsedLine, is_torn_line};
+use super::record::AuditRecord;
 
 /// The number of bytes that are first read from the end of a file to find its last line. More are read if
 /// needed, because earlier releases could write longer lines.
@@ -94,7 +95,7 @@ impl AuditFileWriter {
 
     /// Appends a line for each entry, rotating the file first if needed. Either all lines are written, or
     /// none.
-    pub(super) fn append(&mut self, entries: &[AuditEntry]) -> io::Result<()> {
+    pub(super) fn append(&mut self, entries: &[AuditRecord]) -> io::Result<()> {
         let mut file_bytes = self.ensure_open()?.metadata()?.len();
         let (mut text, mut chain) =
             self.format_chained_lines(entries, file_bytes == 0 || !self.current_file_has_complete_line);
@@ -119,7 +120,7 @@ impl AuditFileWriter {
 
     /// Formats `entries` as hash-chained lines, and returns the lines and the advanced chain. Works on a copy
     /// of the chain, so that a failed write leaves `self.chain` unchanged.
-    fn format_chained_lines(&self, entries: &[AuditEntry], starts_file: bool) -> (String, HashChain) {
+    fn format_chained_lines(&self, entries: &[AuditRecord], starts_file: bool) -> (String, HashChain) {
         let mut chain = self.chain.clone();
         let lines = entries
             .iter()

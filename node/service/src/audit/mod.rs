@@ -2,14 +2,16 @@
 
 mod chain;
 mod file;
+pub(crate) mod record;
 pub(crate) mod verify;
+mod writer;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::Ordering;
 
 use sojourn_base::env::{Clock, Environment};
 use sojourn_base::status::{Failure, Reason};
+use sojourn_proto::cluster::v1::AuditLogFailure;
 use tokio::sync::mpsc;
 
 pub use chain::AuditEntry;
@@ -21,29 +23,20 @@ pub use crate::compat::audit::*;
 
 use self::chain::HashChain;
 use self::file::AuditFileWriter;
+use self::record::{AuditRecord, ChangedValues};
+use self::writer::{GapMarker, WriterState, write_queued_records};
 
 /// The maximum number of entries that are queued for writing. Further entries are dropped and counted.
 const QUEUED_ENTRIES_MAX: usize = 1 << 16;
-/// The maximum number of queued entries that are written in one batch.
-const BATCH_ENTRIES_MAX: usize = 1_024;
-/// How long to wait before retrying a failed write.
-const WRITE_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The maximum total size of the queued entries' values. Further entries are queued without theirs.
+const QUEUED_VALUE_BYTES_MAX: usize = 16 << 20;
 
 /// A handle to the audit log. It queues entries for a background thread, so requests never wait for the disk.
 pub struct AuditLog {
-    queue: mpsc::Sender<AuditEntry>,
+    queue: mpsc::Sender<AuditRecord>,
     writer_state: Arc<WriterState>,
     write_failure_policy: AuditFailureAction,
     clock: Arc<dyn Clock>,
-}
-
-#[derive(Default)]
-struct WriterState {
-    /// A rotated key that the writer has not switched to yet.
-    next_key: parking_lot::Mutex<Option<[u8; 32]>>,
-    is_failing: AtomicBool,
-    lost_line_count: AtomicU64,
-    unlogged_denial_count: AtomicU64,
 }
 
 impl AuditLog {
@@ -62,11 +55,19 @@ impl AuditLog {
         let (queue, receiver) = mpsc::channel(QUEUED_ENTRIES_MAX);
         let state = Arc::new(WriterState {
             lost_line_count: u64::from(file.has_removed_torn_line).into(),
+            lost_line_total: u64::from(file.has_removed_torn_line).into(),
             ..WriterState::default()
         });
         let writer_state = state.clone();
         let clock = env.clock.clone();
-        env.spawn.blocking(Box::new(move || run_audit_log_writer(receiver, file, &writer_state, &*clock)));
+        let marker = GapMarker::for_log(&config.file);
+        if let Some(since_ms) = marker.since_ms() {
+            // The queue is still empty.
+            let _ = queue.try_send(AuditRecord::gap_across_restart(since_ms, clock.wall_ms()));
+        }
+        env.spawn.blocking(Box::new(move || {
+            write_queued_records(receiver, file, &marker, &writer_state, &*clock)
+        }));
         Ok(Arc::new(Self {
             queue,
             writer_state: state,
@@ -75,14 +76,12 @@ impl AuditLog {
         }))
     }
 
-    /// Checks that a request that must be audited may proceed.
+    /// Checks that a request that must be audited may proceed. One that only removes access needs no check.
     ///
     /// # Errors
     /// Fails if the audit log cannot be written and `audit.on_failure` is `refuse`.
     pub fn enforce_write_failure_policy(&self) -> Result<(), Failure> {
-        if self.write_failure_policy == AuditFailureAction::Refuse
-            && self.writer_state.is_failing.load(Ordering::Relaxed)
-        {
+        if self.rejects_requests() {
             let message =
                 "the request was rejected because this node cannot write its audit log (audit.on_failure)";
             return Err(Failure::new(Reason::AuditFailed, message));
@@ -95,6 +94,27 @@ impl AuditLog {
         *self.writer_state.next_key.lock() = Some(key);
     }
 
+    pub(crate) fn rejects_requests(&self) -> bool {
+        self.write_failure_policy == AuditFailureAction::Refuse
+            && self.writer_state.is_failing.load(Ordering::Relaxed)
+    }
+
+    /// Unstable. Returns why the log cannot be written, or `None` if it can.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn failure(&self) -> Option<AuditLogFailure> {
+        let (since_ms, error) = self.writer_state.failure.lock().clone()?;
+        let rejects_requests = self.write_failure_policy == AuditFailureAction::Refuse;
+        Some(AuditLogFailure { since_ms, error, rejects_requests })
+    }
+
+    /// Unstable. Returns the number of lines that were lost since the log was opened.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lost_line_total(&self) -> u64 {
+        self.writer_state.lost_line_total.load(Ordering::Relaxed)
+    }
+
     /// Counts a denied request that gets no audit entry, because its client has exceeded the rate limit on
     /// logged denials. The next audit entry reports the count.
     pub fn count_unlogged_denial(&self) {
@@ -104,12 +124,25 @@ impl AuditLog {
     /// Timestamps an entry and queues it for writing. If the queue is full, the entry is dropped and counted
     /// as lost.
     pub fn record(&self, entry: AuditEntry) {
-        let unlogged_denial_count = self.writer_state.unlogged_denial_count.swap(0, Ordering::Relaxed);
-        let entry = AuditEntry { at_ms: self.clock.wall_ms(), unlogged_denial_count, ..entry };
-        if self.queue.try_send(entry).is_err() {
-            self.writer_state.lost_line_count.fetch_add(1, Ordering::Relaxed);
-            self.writer_state.is_failing.store(true, Ordering::Relaxed);
-        }
+        self.record_change(entry, None);
+    }
+
+    /// Like [`Self::record`], with the values of a settings change.
+    pub(crate) fn record_change(&self, entry: AuditEntry, values: Option<ChangedValues>) {
+        let state = &self.writer_state;
+        let at_ms = self.clock.wall_ms();
+        let Ok(slot) = self.queue.try_reserve() else {
+            state.lost_line_count.fetch_add(1, Ordering::Relaxed);
+            state.lost_line_total.fetch_add(1, Ordering::Relaxed);
+            return state.begin_gap(at_ms, "its disk does not keep up");
+        };
+        let unlogged_denial_count = state.unlogged_denial_count.swap(0, Ordering::Relaxed);
+        let bytes_left =
+            QUEUED_VALUE_BYTES_MAX.saturating_sub(state.queued_value_bytes.load(Ordering::Relaxed));
+        let record =
+            AuditRecord::new(AuditEntry { at_ms, unlogged_denial_count, ..entry }, values, bytes_left);
+        state.queued_value_bytes.fetch_add(record.value_bytes(), Ordering::Relaxed);
+        slot.send(record);
     }
 }
 
@@ -118,45 +151,6 @@ impl Drop for AuditLog {
         // Write a final line, so that the count of omitted denials is not lost.
         if self.writer_state.unlogged_denial_count.load(Ordering::Relaxed) > 0 {
             self.record(AuditEntry::default());
-        }
-    }
-}
-
-/// Writes queued entries in batches, and retries failed writes, until the `AuditLog` is dropped.
-fn run_audit_log_writer(
-    mut receiver: mpsc::Receiver<AuditEntry>,
-    mut file: AuditFileWriter,
-    state: &WriterState,
-    clock: &dyn Clock,
-) {
-    let mut entries = Vec::new();
-    while let Some(first) = receiver.blocking_recv() {
-        entries.push(first);
-        while entries.len() < BATCH_ENTRIES_MAX
-            && let Ok(next) = receiver.try_recv()
-        {
-            entries.push(next);
-        }
-        let lost = state.lost_line_count.swap(0, Ordering::Relaxed);
-        if lost > 0 {
-            entries.push(AuditEntry { at_ms: clock.wall_ms(), lost, ..AuditEntry::default() });
-        }
-        if let Some(key) = state.next_key.lock().take() {
-            file.set_key(key);
-        }
-        while let Err(error) = file.append(&entries) {
-            if !state.is_failing.swap(true, Ordering::Relaxed) {
-                sojourn_base::error!(%error, "cannot write the audit log");
-            }
-            // The `AuditLog` has been dropped, so stop retrying instead of blocking the shutdown.
-            if receiver.is_closed() {
-                return;
-            }
-            std::thread::sleep(WRITE_RETRY_DELAY);
-        }
-        entries.clear();
-        if state.is_failing.swap(false, Ordering::Relaxed) {
-            sojourn_base::info!("the audit log is writable again");
         }
     }
 }

@@ -1,9 +1,17 @@
+use std::time::Duration;
+
 use super::*;
 
 const KEY: [u8; 32] = [7; 32];
 
-fn sample_entry(method: &str) -> AuditEntry {
-    AuditEntry { client: "shop".into(), method: method.into(), outcome: "OK".into(), ..AuditEntry::default() }
+fn sample_entry(method: &str) -> AuditRecord {
+    let entry = AuditEntry {
+        client: "shop".into(),
+        method: method.into(),
+        outcome: "OK".into(),
+        ..AuditEntry::default()
+    };
+    AuditRecord::new(entry, None, 0)
 }
 
 fn test_config(dir: &tempfile::TempDir) -> AuditConfig {
@@ -158,7 +166,7 @@ async fn on_failure_setting_applies_while_log_is_unwritable() {
         let file = log_dir.join("audit.jsonl");
         let config = AuditConfig { file: file.clone(), on_failure, file_bytes_max: 1, files_max: 2 };
         let audit = AuditLog::open(&config, KEY, "eu-1", &Environment::real()).unwrap();
-        audit.record(sample_entry("Create"));
+        audit.record(sample_entry("Create").entry);
         let wait_until = async |condition: &dyn Fn() -> bool| {
             while !condition() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -166,7 +174,7 @@ async fn on_failure_setting_applies_while_log_is_unwritable() {
         };
         wait_until(&|| std::fs::metadata(&file).is_ok_and(|file| file.len() > 0)).await;
         std::fs::remove_dir_all(&log_dir).unwrap();
-        audit.record(sample_entry("Revoke"));
+        audit.record(sample_entry("Revoke").entry);
         wait_until(&|| audit.writer_state.is_failing.load(Ordering::Relaxed)).await;
         assert_eq!(audit.enforce_write_failure_policy().is_err(), is_rejected);
         std::fs::create_dir(&log_dir).unwrap();
@@ -175,6 +183,7 @@ async fn on_failure_setting_applies_while_log_is_unwritable() {
                 && !audit.writer_state.is_failing.load(Ordering::Relaxed)
         })
         .await;
-        assert_eq!(verify(&file, KEY).unwrap().last, 2);
+        assert_eq!(verify(&file, KEY).unwrap().last, 3);
+        assert!(read_lines(&file)[1].contains("AuditGap"));
     }
 }

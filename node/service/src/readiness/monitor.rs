@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::problem::Problem;
 use super::verdict::{Observation, ReadinessEvaluator, RegionView, Verdict};
 use crate::access::AccessControl;
+use crate::audit::AuditLog;
 use crate::coordinator::RequestCoordinator;
 
 /// How often to check the conditions that send no notification, such as the certificate's expiry.
@@ -121,6 +122,7 @@ impl ReadinessMonitor {
             self.find_certificate_problem(),
             self.find_failed_component(),
         ];
+        let region = region_view(&in_sync, self.coordinator.router.local_replica());
         Observation {
             local_problems: local_problems.into_iter().flatten().collect(),
             sync_problem: self.find_sync_problem(&in_sync).or_else(|| {
@@ -128,8 +130,18 @@ impl ReadinessMonitor {
             }),
             is_disk_stalled: self.coordinator.engine.is_disk_stalled(),
             is_rejecting_requests: !self.coordinator.readiness.is_ready(),
-            region: region_view(&in_sync, self.coordinator.router.local_replica()),
+            audit_failures_of_peers: self.find_audit_failures_of_peers(&region),
+            region,
         }
+    }
+
+    fn find_audit_failures_of_peers(&self, region: &RegionView) -> Option<Vec<bool>> {
+        self.access_control.audit_log().is_some_and(AuditLog::rejects_requests).then(|| {
+            let membership = self.coordinator.router.membership();
+            let peers = region.in_sync_peers.iter().filter(|peer| membership.serves_traffic(**peer));
+            let usages = peers.filter_map(|peer| self.replication.peer_resource_usage(*peer));
+            usages.map(|usage| usage.rejects_audited_requests).collect()
+        })
     }
 
     /// Returns the first unmet condition for serving as a member of the cluster.

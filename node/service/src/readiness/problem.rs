@@ -51,6 +51,8 @@ pub(super) enum Problem {
     MissingWrites(u64),
     #[error("the node is catching up: it lacks the cluster's access rules")]
     MissingAccessRules,
+    #[error("the node cannot write its audit log, so it rejects logins (audit.on_failure)")]
+    AuditLogFailed,
 }
 
 impl Problem {
@@ -64,6 +66,7 @@ impl Problem {
                 | Self::AwaitingPeers
                 | Self::MissingWrites(_)
                 | Self::MissingAccessRules
+                | Self::AuditLogFailed
         )
     }
 

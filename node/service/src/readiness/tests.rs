@@ -63,3 +63,19 @@ fn node_with_failed_disk_keeps_its_clients_only_if_it_is_alone() {
     assert!(verdict.disconnects_clients());
     assert!(!first_verdict(Observation { local_problems: failed(), ..excluded() }).accepts_requests());
 }
+
+#[test]
+fn failed_audit_log_moves_clients_only_if_half_of_the_region_can_take_them() {
+    for (peers, is_ready) in [
+        (vec![], true),
+        (vec![false], false),
+        (vec![false, false], false),
+        (vec![false, true], true),
+        (vec![true, true], true),
+    ] {
+        let verdict =
+            first_verdict(Observation { audit_failures_of_peers: Some(peers), ..Observation::default() });
+        assert_eq!(verdict.is_ready(), is_ready);
+        assert!(verdict.accepts_requests() && verdict.may_own_partitions && verdict.local_fault.is_none());
+    }
+}

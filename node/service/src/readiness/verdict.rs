@@ -24,6 +24,8 @@ pub(super) struct Observation {
     /// Why the node may not serve its own data, if it is excluded or behind.
     pub(super) sync_problem: Option<Problem>,
     pub(super) is_disk_stalled: bool,
+    /// Set while the node rejects audited requests: for each peer that serves its region, whether that peer does too.
+    pub(super) audit_failures_of_peers: Option<Vec<bool>>,
     /// Whether admission control, which follows the verdict, still rejects requests.
     pub(super) is_rejecting_requests: bool,
     pub(super) region: RegionView,
@@ -99,6 +101,14 @@ impl ReadinessEvaluator {
         let mut problems = observation.local_problems;
         let local_fault = problems.iter().find_map(Problem::local_fault);
         let may_own_partitions = problems.is_empty();
+
+        // The node still replicates and owns partitions. It sends its clients elsewhere only if at least half of the
+        // region can take them, because their reads and logouts must not depend on the audit log.
+        if let Some(peers) = observation.audit_failures_of_peers
+            && 2 * peers.iter().filter(|has_failed| !**has_failed).count() > peers.len()
+        {
+            problems.push(Problem::AuditLogFailed);
+        }
 
         self.out_of_sync_since =
             observation.sync_problem.as_ref().map(|_| self.out_of_sync_since.unwrap_or(now));

@@ -56,7 +56,7 @@ impl SessionRequestService {
     ) -> Result<T, Failure> {
         let entry = permit.caller().begin_audit(permit.method_name(), permit.namespace())?;
         let result = work.await;
-        permit.caller().finish_audit(entry, failure_reason(&result));
+        permit.caller().finish_audit_of_change(entry, permit.changed_values(), failure_reason(&result));
         result
     }
 
@@ -71,7 +71,9 @@ impl SessionRequestService {
         if !is_audited(request) {
             return Ok(None);
         }
-        let entry = permit.caller().begin_audit(session_method(request.method()).name, permit.namespace())?;
+        let method = session_method(request.method()).name;
+        let entry =
+            permit.caller().begin_audit_of(method, permit.namespace(), request.only_removes_login())?;
         Ok(entry.map(|entry| AuditEntry { login: request.is_logged_in_afterward() == Some(true), ..entry }))
     }
 

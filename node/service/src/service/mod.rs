@@ -94,7 +94,7 @@ impl SessionRequestService {
     ) -> Self {
         let format_flag_keys = format::spawn_flag_writer(&coordinator, key_secret);
         coordinator.spawn_tombstone_tasks();
-        let watch = watch_resources(coordinator.clone(), replication.clone());
+        let watch = watch_resources(coordinator.clone(), replication.clone(), access_control.clone());
         coordinator.env.spawn.spawn_worker_until("admission.resources", &coordinator.shutdown_token, watch);
         let index_secrets = IndexSecrets::new(id_keys.session_id_hash_secrets());
         let id_cipher = SessionIdCipher::new(key_secret, coordinator.env.rng.clone());

@@ -2,6 +2,7 @@
 //! module can create one, so a front end cannot skip either check.
 
 use std::borrow::Cow;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use futures::stream::{self, Stream, StreamExt};
@@ -12,6 +13,7 @@ use super::SessionRequestService;
 use crate::access::methods::grpc_priority;
 use crate::access::{Caller, Method, Role};
 use crate::admission::Lane;
+use crate::audit::record::ChangedValues;
 use crate::coordinator::RequestPriority;
 
 /// Proof that a request in one namespace has passed its client's access control check and rate limit.
@@ -22,6 +24,7 @@ pub struct RequestPermit<'a> {
     /// The role that was checked when the permit was created, or `None` if the method requires no role.
     checked_role: Option<Role>,
     priority: RequestPriority,
+    changed_values: OnceLock<ChangedValues>,
 }
 
 impl<'a> RequestPermit<'a> {
@@ -51,6 +54,7 @@ impl<'a> RequestPermit<'a> {
             namespace: Cow::Borrowed(namespace),
             checked_role: Some(role),
             priority,
+            changed_values: OnceLock::new(),
         })
     }
 
@@ -67,6 +71,7 @@ impl<'a> RequestPermit<'a> {
             namespace: Cow::Borrowed(""),
             checked_role: None,
             priority: RequestPriority::Normal,
+            changed_values: OnceLock::new(),
         })
     }
 
@@ -91,6 +96,7 @@ impl<'a> RequestPermit<'a> {
             namespace,
             checked_role: self.checked_role,
             priority: self.priority,
+            changed_values: self.changed_values,
         }
     }
 
@@ -112,6 +118,16 @@ impl<'a> RequestPermit<'a> {
         &self.caller
     }
 
+    /// Unstable. Adds the values of a settings change to the request's audit log line. Only the first call counts.
+    #[doc(hidden)]
+    pub fn audit_values(&self, values: ChangedValues) {
+        self.changed_values.get_or_init(|| values);
+    }
+
+    pub(super) fn changed_values(&self) -> Option<ChangedValues> {
+        self.changed_values.get().cloned()
+    }
+
     pub(super) fn method_name(&self) -> &'static str {
         self.method_name
     }
@@ -128,7 +144,13 @@ impl<'a> RequestPermit<'a> {
     #[must_use]
     pub fn for_continuation(&self) -> RequestPermit<'static> {
         let caller = Cow::Borrowed(self.caller());
-        RequestPermit { caller, namespace: Cow::Borrowed(self.namespace()), ..*self }.into_owned()
+        RequestPermit {
+            caller,
+            namespace: Cow::Borrowed(self.namespace()),
+            changed_values: OnceLock::new(),
+            ..*self
+        }
+        .into_owned()
     }
 
     pub(super) fn priority(&self) -> RequestPriority {

@@ -72,6 +72,17 @@ impl SessionRequest {
         }
     }
 
+    /// Returns whether the request makes an existing session anonymous, without giving it a level or roles.
+    pub(super) fn only_removes_login(&self) -> bool {
+        let changes = match &self.operation {
+            Ok(SessionOperation::Update(update)) => &update.requested_update().changes,
+            Ok(SessionOperation::Rotate(rotate)) => &rotate.changes.changes,
+            _ => return false,
+        };
+        let auth = changes.set_auth.as_ref();
+        auth.is_some_and(|auth| auth.principal.is_empty() && auth.level == 0 && auth.roles.is_empty())
+    }
+
     /// Returns `Some(true)` if the request is a login, `Some(false)` if it is a logout, and `None` if it is
     /// neither.
     pub(super) fn is_logged_in_afterward(&self) -> Option<bool> {

@@ -1,6 +1,6 @@
 //! The console's support operations: finding a user, listing their sessions, and ending or erasing them.
 //!
-//! The console authenticates its operator, so no grant applies. Every operation is audited, including lookups. The
+//! Every operation is checked against the operator's grants, and is audited, including lookups. The
 //! results serialize to the JSON that the page receives, and contain neither session IDs nor values.
 
 use std::collections::BTreeSet;
@@ -18,17 +18,15 @@ use sojourn_proto::directory::v1::ErasureReceipt;
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::Durability;
 
-use super::SessionRequestService;
 use super::audit::failure_reason;
-use crate::access::{AccessControl, Caller, Method, Role};
+use super::{RequestPermit, SessionRequestService};
+use crate::access::{Caller, Method, Role};
 use crate::audit::AuditEntry;
 use crate::coordinator::{
     Deadline, LoginState, PrincipalName, RevocationReceipt, RevocationWaitOptions, WriteOptions,
     check_principal,
 };
 
-/// The client in the audit log. It is not a valid name, so no real client can have it.
-const AUDIT_CLIENT: &str = "(console)";
 /// The revocation reason of a session that an operator has ended.
 const REVOCATION_REASON: &str = "console";
 
@@ -42,7 +40,7 @@ const CONFIRMATION_WAIT: Duration = Duration::from_secs(1);
 /// The replication lag from which a region's logins are reported as possibly missing.
 const LAG_MAX: Duration = Duration::from_secs(5);
 
-/// Serves the console's support requests.
+/// Serves the support requests of one console operator.
 pub struct SupportService {
     service: Arc<SessionRequestService>,
     caller: Caller,
@@ -99,11 +97,11 @@ struct RegionProgress {
 impl SupportService {
     /// Creates the service.
     #[must_use]
-    pub fn new(service: Arc<SessionRequestService>, access_control: &Arc<AccessControl>) -> Self {
-        Self { service, caller: access_control.internal_caller() }
+    pub fn new(service: Arc<SessionRequestService>, caller: Caller) -> Self {
+        Self { service, caller }
     }
 
-    /// Searches all namespaces for the user with exactly this name.
+    /// Searches the namespaces that the operator may read for the user with exactly this name.
     pub async fn find_user(&self, principal: &str) -> Result<UserMatches, Failure> {
         let coordinator = &self.service.coordinator;
         let find = |_| async move {
@@ -111,7 +109,7 @@ impl SupportService {
             coordinator.require_caught_up().await?;
             let (candidates, mut is_complete) = self.namespaces_with_users().await?;
             let mut namespaces = Vec::new();
-            for namespace in candidates {
+            for namespace in candidates.into_iter().filter(|it| self.caller.has_role(Role::Read, it)) {
                 if coordinator
                     .load_logins(PrincipalName { namespace: &namespace, principal })
                     .await?
@@ -131,7 +129,9 @@ impl SupportService {
                 lagging_regions: self.service.lagging_regions(LAG_MAX),
             })
         };
-        self.run(Method::new("FindUser", Role::Read), "", None, find).await
+        self.caller.require_role_anywhere("FindUser", Role::Read)?;
+        let permit = RequestPermit::with_rate_limit_check_only(&self.caller, "FindUser")?;
+        self.run_permitted(&permit, None, find).await
     }
 
     /// Returns a page of a user's sessions, starting with those that may be active.
@@ -194,7 +194,9 @@ impl SupportService {
                 Deadline::after(Some(CONFIRMATION_WAIT), &coordinator.config, &*coordinator.env.clock);
             coordinator.query_principal_logout_progress(&token, wait, deadline).await
         };
-        Ok(self.run(Method::new("WatchLogout", Role::Read), "", None, watch).await?.into())
+        // As for `Receipt`, the token names no namespace.
+        let permit = RequestPermit::with_rate_limit_check_only(&self.caller, "WatchLogout")?;
+        Ok(self.run_permitted(&permit, None, watch).await?.into())
     }
 
     /// Starts to erase a user.
@@ -211,18 +213,7 @@ impl SupportService {
         self.run(Method::new("WatchErasure", Role::Read), namespace, None, watch).await
     }
 
-    /// Like [`Caller::begin_audit`], in the console's name.
-    pub fn begin_audit(&self, method: &str, namespace: &str) -> Result<Option<AuditEntry>, Failure> {
-        let entry = self.caller.begin_audit(method, namespace)?;
-        Ok(entry.map(|entry| AuditEntry { client: AUDIT_CLIENT.to_owned(), ..entry }))
-    }
-
-    /// Writes an entry from [`Self::begin_audit`]. `error_reason` is `None` if the request succeeded.
-    pub fn finish_audit(&self, entry: Option<AuditEntry>, error_reason: Option<&str>) {
-        self.caller.finish_audit(entry, error_reason);
-    }
-
-    /// Runs an operation under admission control, and audits it.
+    /// Authorizes an operation, and runs it like [`Self::run_permitted`].
     async fn run<T, Work: Future<Output = Result<T, Failure>>>(
         &self,
         method: Method,
@@ -230,14 +221,26 @@ impl SupportService {
         session: Option<Key>,
         work: impl FnOnce(Deadline) -> Work,
     ) -> Result<T, Failure> {
-        let entry = self.begin_audit(method.name, namespace)?;
+        let permit = self.service.acquire_permit_for(&self.caller, method, namespace)?;
+        self.run_permitted(&permit, session, work).await
+    }
+
+    /// Runs an operation under admission control, and audits it.
+    async fn run_permitted<T, Work: Future<Output = Result<T, Failure>>>(
+        &self,
+        permit: &RequestPermit<'_>,
+        session: Option<Key>,
+        work: impl FnOnce(Deadline) -> Work,
+    ) -> Result<T, Failure> {
+        let _in_flight = self.caller.acquire_concurrent_request_permit(permit.priority())?;
+        let entry = self.caller.begin_audit(permit.method_name(), permit.namespace())?;
         let result =
-            Box::pin(self.service.coordinator.run_through_read_stall(method.priority, Some(TIMEOUT), work))
+            Box::pin(self.service.coordinator.run_through_read_stall(permit.priority(), Some(TIMEOUT), work))
                 .await;
         // A reference that matches no session could be anything, such as a pasted session ID.
         let session = session.filter(|_| result.is_ok()).map(format_reference).unwrap_or_default();
         let entry = entry.map(|entry| AuditEntry { session, ..entry });
-        self.finish_audit(entry, failure_reason(&result));
+        self.caller.finish_audit(entry, failure_reason(&result));
         result
     }
 

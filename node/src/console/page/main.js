@@ -5,7 +5,7 @@ import { byId, element } from "./dom.js";
 import { startExplain } from "./explain.js";
 import { showMap } from "./map.js";
 import { showNodes } from "./nodes.js";
-import { asOperator, nextLogin, post, startOperator } from "./operator.js";
+import { asOperator, nextOperator, offerSections, post, startOperator } from "./operator.js";
 import { showRates } from "./rates.js";
 import { summary } from "./topology.js";
 import { clock } from "./units.js";
@@ -33,12 +33,11 @@ function show({ cluster, log, log_filter, can_log_in }) {
   document.title = `${cluster.cluster_id} – Sojourn`;
   byId("cluster-id").textContent = cluster.cluster_id;
   byId("here").textContent = cluster.here;
-  byId("login").hidden = !can_log_in;
-  for (const section of document.querySelectorAll(".needs-login")) section.hidden = !can_log_in;
-  byId("log-filter").hidden = !can_log_in || log_filter === null;
+  offerSections(can_log_in);
+  if (log_filter === null) byId("log-filter").hidden = true;
   const filter = byId("log-filter").elements.log_filter;
   if (document.activeElement !== filter) filter.value = log_filter ?? "";
-  document.body.classList.remove("stale");
+  document.body.classList.remove("stale", "restricted");
   say(...summary(cluster));
   showMap(cluster);
   showRates(cluster);
@@ -53,10 +52,13 @@ function follow() {
   events.onerror = async () => {
     events.close();
     document.body.classList.add("stale");
-    if (await needsLogin()) {
-      say("warn", "! Log in to see the cluster");
-      byId("login").hidden = false;
-      await nextLogin();
+    const change = nextOperator();
+    const status = await streamStatus();
+    if (status === 401 || status === 403) {
+      say("warn", status === 401 ? "! Log in to see the cluster" : "! Viewing the cluster requires the operate role");
+      document.body.classList.replace("stale", "restricted");
+      offerSections(true);
+      await change;
       follow();
       return;
     }
@@ -66,9 +68,9 @@ function follow() {
 }
 
 /** An EventSource does not reveal the status of its response. */
-async function needsLogin() {
+async function streamStatus() {
   const response = await fetch("/console/events", { method: "HEAD" }).catch(() => undefined);
-  return response?.status === 401;
+  return response?.status;
 }
 
 byId("log-filter").addEventListener("submit", async (event) => {

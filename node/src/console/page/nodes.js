@@ -1,11 +1,9 @@
 // The nodes, what moves between them, and what is wrong with them.
 
 import { byId, element, fillTable } from "./dom.js";
-import { ACTION_LABELS, askToChange, isOperator } from "./operator.js";
+import { ACTION_LABELS, askToChange, hasRole } from "./operator.js";
 import { health, isLeader } from "./topology.js";
 import { bytes, duration, known, markedCount } from "./units.js";
-
-const CERTIFICATE_MS_WARN = 30 * 86_400_000;
 
 function actions(node) {
   const offered = node.state === "draining" ? ["return", "remove"] : ["drain", "reweight", "remove"];
@@ -39,7 +37,7 @@ function row(cluster, node) {
     told((it) => duration(it.uptime_ms)),
     told((it) => (it.commit ? `${it.version} (${it.commit})` : it.version)),
   ];
-  return isOperator() ? [...cells, actions(node)] : cells;
+  return hasRole("operate") ? [...cells, actions(node)] : cells;
 }
 
 function showLayout(cluster) {
@@ -66,14 +64,7 @@ function showLayout(cluster) {
 
 function problemsOf(cluster, { status }) {
   if (!status) return [`no response to a status request from ${cluster.here}`];
-  const leftMs = status.certificate_expires_at_ms - cluster.at_ms;
-  const expires = status.certificate_expires_at_ms > 0 && leftMs < CERTIFICATE_MS_WARN;
-  const warnings = status.warnings.filter((warning) => !warning.includes("certificate expires"));
-  return [
-    ...status.not_ready_reasons,
-    ...warnings,
-    ...(expires ? [`the certificate expires in ${duration(Math.max(0, leftMs))}`] : []),
-  ];
+  return [...status.not_ready_reasons, ...status.warnings];
 }
 
 /** One list item for each problem, with all nodes that have it. */
@@ -94,7 +85,7 @@ function problems(cluster, nodes) {
 export function showNodes(cluster) {
   const headings = ["Node", "State", "Sessions", "Memory", "Disk", "Lag", "Clock offset", "Uptime", "Version"];
   const nodes = [...cluster.nodes].sort((one, other) => one.name.localeCompare(other.name));
-  fillTable(byId("node-table"), isOperator() ? [...headings, ""] : headings, nodes.map((node) => row(cluster, node)));
+  fillTable(byId("node-table"), hasRole("operate") ? [...headings, ""] : headings, nodes.map((node) => row(cluster, node)));
   showLayout(cluster);
   byId("upgrade").textContent = cluster.upgrade_description;
   byId("upgrade").className = cluster.upgrade === "finalized" ? "" : "warn";

@@ -5,20 +5,36 @@ import { byId, element } from "./dom.js";
 /** Button labels of the node actions. */
 export const ACTION_LABELS = { drain: "Drain", return: "Undo drain", reweight: "Reweight", remove: "Remove" };
 
-let loggedIn = false;
-let onLogin = () => {};
+const OPERATOR_POLL_MS = 2_000;
 
-/** Forgets the current login, which the node has ended, and resolves at the next one. */
-export function nextLogin() {
-  setLoggedIn(false);
+/** The name and grants of whoever is logged in, or null. */
+let operator = null;
+/** Counts logins and logouts, so that a slow poll cannot undo one. */
+let changes = 0;
+let canLogIn = false;
+let onChange = () => {};
+
+/** Resolves when the operator or their grants change. */
+export function nextOperator() {
   return new Promise((resolve) => {
-    onLogin = resolve;
+    onChange = resolve;
   });
 }
 
-/** Whether the page may change things. */
-export function isOperator() {
-  return loggedIn;
+/** Whether the operator has a role in a namespace, or in any if none is given. The node checks this again. */
+export function hasRole(role, namespace) {
+  const matches = (pattern) => (pattern.endsWith("*") ? namespace.startsWith(pattern.slice(0, -1)) : pattern === namespace);
+  const includes = (granted) => granted === role || (granted === "app" && role === "read");
+  return operator?.grants.some((it) => includes(it.role) && (namespace === undefined || matches(it.namespaces))) ?? false;
+}
+
+/** Shows the sections that the operator may use. A visitor sees all of them, and is asked to log in. */
+export function offerSections(isLoginEnabled = canLogIn) {
+  canLogIn = isLoginEnabled;
+  byId("login").hidden = !canLogIn && !operator;
+  for (const section of document.querySelectorAll("[data-role]")) {
+    section.hidden = operator ? !hasRole(section.dataset.role) : !canLogIn;
+  }
 }
 
 /** Calls the node; the answer, or an error with what the node said. */
@@ -28,18 +44,32 @@ export async function post(path, message) {
     headers: { "content-type": "application/json" },
     body: JSON.stringify(message ?? {}),
   });
-  if (response.status === 401) setLoggedIn(false);
+  if (response.status === 401) setOperator(null);
   const answer = response.status === 204 ? {} : await response.json().catch(() => ({}));
   if (!response.ok) throw new Error(answer.error ?? `the node returned HTTP status ${response.status}`);
   return answer;
 }
 
-function setLoggedIn(isSo) {
-  if (loggedIn && !isSo) {
-    for (const content of document.querySelectorAll(".private")) content.replaceChildren();
-  }
-  loggedIn = isSo;
-  byId("login").textContent = isSo ? "Log out" : "Log in";
+function setOperator(next) {
+  if (JSON.stringify(next) === JSON.stringify(operator)) return;
+  // The results and their buttons belong to the previous grants.
+  if (operator) for (const content of document.querySelectorAll(".private")) content.replaceChildren();
+  operator = next;
+  changes += 1;
+  const name = element("strong", {}, next?.name ?? "the shared password");
+  byId("operator").replaceChildren(...(next ? [next.name ? "Logged in as " : "Logged in with ", name] : []));
+  byId("login").textContent = next ? "Log out" : "Log in";
+  offerSections();
+  onChange();
+}
+
+/** Notices a login from before a reload, a change of grants, and the end of the login. */
+async function pollOperator() {
+  const changesBefore = changes;
+  // The event stream reports an unreachable node.
+  const current = await post("operator").catch(() => operator);
+  if (changes === changesBefore) setOperator(current);
+  setTimeout(pollOperator, OPERATOR_POLL_MS);
 }
 
 /** Opens a dialog; `submit` is called at its main button and by Enter, and keeps it open by throwing. */
@@ -69,14 +99,13 @@ export function openDialog(dialog, submit, cancelled = () => {}) {
   dialog.showModal();
 }
 
-/** Asks for the password, then goes on. */
+/** Asks for an API key or the password, and then continues. */
 function logIn(then = () => {}, cancelled = () => {}) {
   const dialog = byId("login-dialog");
   dialog.querySelector("input").value = "";
   const submit = async (form) => {
     await post("login", { password: form.get("password") });
-    setLoggedIn(true);
-    onLogin();
+    setOperator(await post("operator"));
     then();
   };
   openDialog(dialog, submit, cancelled);
@@ -84,12 +113,12 @@ function logIn(then = () => {}, cancelled = () => {}) {
 
 /** Makes a call that needs a login, after asking for one if there is none. */
 export async function asOperator(call) {
-  if (loggedIn) {
+  if (operator) {
     try {
       return await call();
     } catch (problem) {
       // If the login has expired, ask for a new one.
-      if (loggedIn) throw problem;
+      if (operator) throw problem;
     }
   }
   return new Promise((resolve, reject) => {
@@ -140,12 +169,13 @@ export function askToChange(node, action) {
 /** Wires the login button. */
 export function startOperator() {
   byId("login").addEventListener("click", async () => {
-    if (!loggedIn) {
+    if (!operator) {
       logIn();
       return;
     }
     await post("logout");
     byId("find-user").reset();
-    setLoggedIn(false);
+    setOperator(null);
   });
+  pollOperator();
 }

@@ -2,8 +2,8 @@
 
 // A link with more replication lag than this is shown as lagging.
 const LAG_MS_WARN = 5_000;
-// The start of a status warning about rejected requests.
-const STRESS_WARNING = /^(the node is overloaded|region .+? (is short of [a-z ]+|has a stalled disk))/;
+// The start of a status warning about rejected or unaudited requests.
+const STRESS_WARNING = /^(the node is overloaded|the audit log cannot be written|region .+? (is short of [a-z ]+|has a stalled disk))/;
 
 /** Nodes by region, sorted by region name. */
 export function regionsOf(cluster) {
@@ -88,7 +88,7 @@ export function linksOf(regions) {
 /** One sentence for each reason why ready nodes reject requests. */
 function stressCauses(nodes) {
   const causes = nodes.flatMap((node) =>
-    (node.status?.warnings ?? []).map((warning) => STRESS_WARNING.exec(warning)?.[0].replace("the node", `a node in ${node.region}`)),
+    (node.status?.warnings ?? []).map((warning) => STRESS_WARNING.exec(warning)?.[0].replace("the node", `a node in ${node.region}`).replace("audit log", `audit log in ${node.region}`)),
   );
   return [...new Set(causes.filter(Boolean))].map((cause) => `${cause[0].toUpperCase()}${cause.slice(1)}.`);
 }

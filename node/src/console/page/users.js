@@ -4,7 +4,7 @@ import { byId, element, fillTable } from "./dom.js";
 import { watchErasure } from "./erasures.js";
 import { watchLogout } from "./logouts.js";
 import { isolated, printable } from "./names.js";
-import { asOperator, openDialog, post } from "./operator.js";
+import { asOperator, hasRole, openDialog, post } from "./operator.js";
 import { clearCompleteReceipts } from "./receipts.js";
 import { canEnd, stateOf } from "./session-state.js";
 import { moment } from "./units.js";
@@ -51,7 +51,8 @@ class SessionList {
       class: "danger erase",
       "aria-label": `Erase user in ${namespace}`,
     });
-    const heading = element("div", { class: "bar" }, element("h4", {}, `Namespace ${namespace}`), endAll, erase);
+    this.mayEnd = hasRole("app", namespace);
+    const heading = element("div", { class: "bar" }, element("h4", {}, `Namespace ${namespace}`), this.mayEnd ? [endAll, erase] : []);
     this.element = element("article", { "data-namespace": namespace, tabindex: -1 }, heading, this.#body);
     this.#load(0);
   }
@@ -124,7 +125,7 @@ class SessionList {
       session.region,
       loggedIn,
       stateOf(session),
-      canEnd(session) ? button("End session", () => askToEnd("End session", facts, end), attributes) : undefined,
+      this.mayEnd && canEnd(session) ? button("End session", () => askToEnd("End session", facts, end), attributes) : undefined,
     ];
   }
 }
@@ -149,12 +150,13 @@ function results(user, namespace, matches) {
       `Recent logins in ${matches.lagging_regions.join(", ")} may be missing, because a node there is unreachable or lagging. Ending all sessions in a namespace also ends those.`,
     );
   }
-  const endAll = button(`End all sessions in ${lists.length} namespaces`, () => askToEndAll(user, lists), {
+  const endable = lists.filter((list) => list.mayEnd);
+  const endAll = button(`End all sessions in ${endable.length} namespaces`, () => askToEndAll(user, endable), {
     id: "end-everywhere",
     class: "danger",
   });
   return [
-    element("div", { class: "bar" }, element("h3", {}, isolated(user)), lists.length > 1 ? endAll : undefined),
+    element("div", { class: "bar" }, element("h3", {}, isolated(user)), endable.length > 1 ? endAll : undefined),
     ...warnings.map((warning) => element("p", { class: "warn", role: "alert" }, warning)),
     ...lists.map((list) => list.element),
   ];
@@ -176,7 +178,13 @@ export function startUsers() {
       });
       if (found.isConnected) found.replaceChildren(...results(user, namespace.trim(), matches));
     } catch (problem) {
-      found.replaceChildren(element("p", { class: "bad", role: "alert" }, problem.message));
+      // A logout needs no lookup, so it must stay available when the node rejects lookups.
+      if (namespace.trim() && hasRole("app", namespace.trim())) {
+        found.replaceChildren(...results(user, namespace.trim(), { lagging_regions: [] }));
+        return;
+      }
+      const hint = !namespace.trim() && hasRole("app") ? ". To end the user's sessions anyway, enter their namespace." : "";
+      found.replaceChildren(element("p", { class: "bad", role: "alert" }, problem.message, hint));
     }
   });
 }

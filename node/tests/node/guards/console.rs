@@ -41,6 +41,10 @@ async fn every_support_route_is_guarded_and_audited() {
         post(&cookie, "application/json", &body).unwrap();
         fixture.wait_for_audit_entry(&[("client", "(console)"), ("method", method)]).await;
     }
-    let served = fixture.read_audit_entries().iter().filter(|line| line["client"] == "(console)").count();
+    let served = fixture
+        .read_audit_entries()
+        .iter()
+        .filter(|line| line["client"] == "(console)" && line["method"] != "console login")
+        .count();
     assert_eq!(served, CONSOLE_ROUTES.len(), "a rejected request must not run");
 }

@@ -6,9 +6,9 @@ use sojourn_base::status::Failure;
 use sojourn_proto::access::v1 as pb;
 
 use super::{AccessRuleService, check_name, require_roles};
+use crate::access::Role;
 use crate::access::cluster_rules::Rule;
 use crate::access::permissions::{Permission, is_valid_pattern};
-use crate::access::{Grants, Role};
 use crate::service::RequestPermit;
 
 const GRANTS_PER_CLIENT_MAX: usize = 256;
@@ -48,12 +48,7 @@ impl AccessRuleService {
         self.service
             .run_with_admission_and_audit(permit, timeout, |_| self.service.coordinator.require_caught_up())
             .await?;
-        let grants = self
-            .access_control
-            .effective_rules()
-            .grants
-            .clone()
-            .unwrap_or_else(|| Grants::allow_all().into());
+        let grants = self.current_grants();
         let clients = grants.clients().into_iter().map(|(client, from_cluster)| pb::ClientGrants {
             client: client.to_owned(),
             grants: grants.permissions(client).into_iter().map(encode_grant).collect(),

@@ -1,6 +1,7 @@
 //! Changes and lists the cluster's API keys, grants, revoked certificates and Redis rules.
 
 mod api_keys;
+mod audit;
 mod backup;
 mod certificates;
 mod grants;
@@ -88,7 +89,7 @@ impl AccessRuleService {
         record.as_ref().map_or_else(|| Ok(ClusterRules::default()), ClusterRules::from_record)
     }
 
-    /// Stores a rule and waits for all regions. The audit log records `name`.
+    /// Stores a rule and waits for all regions. The audit log records `name` and the values.
     async fn change(
         &self,
         permit: &RequestPermit<'_>,
@@ -111,10 +112,14 @@ impl AccessRuleService {
         let coordinator = &self.service.coordinator;
         let caller = permit.caller();
         let _in_flight = caller.acquire_concurrent_request_permit(permit.priority())?;
-        let audit_entry = caller.begin_audit(permit.method_name(), "")?;
+        let audit_entry =
+            caller.begin_audit_of(permit.method_name(), "", self.only_removes_access(name, &rule))?;
         let write = async |deadline| {
             let _lock = self.change_lock.lock().await;
             let before = self.read_rules().await?;
+            if let Some(values) = self.describe_change(name, &rule) {
+                permit.audit_values(values);
+            }
             let mut rules = before.clone();
             let now_ms = coordinator.engine.trusted_wall_ms()?;
             let entries: Vec<_> =
@@ -124,7 +129,7 @@ impl AccessRuleService {
         let written = coordinator.run_through_read_stall(permit.priority(), timeout, write).await;
         // Audit before the wait, which the client may abandon.
         let audit_entry = audit_entry.map(|entry| AuditEntry { session: name.to_owned(), ..entry });
-        caller.finish_audit(audit_entry, failure_reason(&written));
+        caller.finish_audit_of_change(audit_entry, permit.changed_values(), failure_reason(&written));
         let (write, deadline) = written?;
 
         let regions = self.wait_for_all_regions(&write, is_target, deadline).await.into_iter().map(

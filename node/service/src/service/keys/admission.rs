@@ -56,12 +56,25 @@ impl RedisKeyService {
     }
 }
 
+/// Returns whether a write adds a key that may be a session. Libraries create smaller keys, such as locks and expiry
+/// indexes, in order to read or end a session, and some log a user out by deleting the session and saving it again.
+pub(super) fn creates_session(write: &RedisKeyWrite) -> bool {
+    let RedisKeyAction::CreateOrReplace(birth) = &write.action else { return false };
+    matches!(
+        birth.creation_cause,
+        RedisKeyCreationCause::WriteToAbsentKey | RedisKeyCreationCause::UnversionedCreation
+    ) && may_be_session(birth.redis_after_delete_rule_code, added_bytes(&write.changes))
+}
+
+fn may_be_session(logout_rule_code: u8, bytes: usize) -> bool {
+    logout_rule_code > NO_LOGOUT_RULE_CODE || bytes >= SESSION_BYTES_MIN
+}
+
 fn growth_of(write: &RedisKeyWrite) -> Option<Growth> {
     let bytes = added_bytes(&write.changes);
     let growth = match &write.action {
         RedisKeyAction::CreateOrReplace(birth) => {
-            let is_session =
-                birth.redis_after_delete_rule_code > NO_LOGOUT_RULE_CODE || bytes >= SESSION_BYTES_MIN;
+            let is_session = may_be_session(birth.redis_after_delete_rule_code, bytes);
             match (birth.creation_cause, Growth::of_creation(&write.changes)) {
                 (RedisKeyCreationCause::WriteToAbsentKey, growth)
                     if is_session || growth == Growth::Login =>

@@ -17,6 +17,7 @@ use sojourn_replication::{Consistency, PartitionOwnershipView};
 use sojourn_storage::engine::{Durability, EngineError, ExecuteOptions, LoggedWrite, NamespaceUsage};
 
 use super::accounting::UnfinishedRequests;
+use super::admission::creates_session;
 use super::owner_messages::ends_key;
 use super::{CONCURRENT_KEYS_MAX, RedisKeyService};
 use crate::access::Role;
@@ -149,7 +150,8 @@ impl RedisKeyService {
             _ => return Ok(None),
         };
         let login = write.changes.set_auth.as_ref().is_some_and(|auth| !auth.principal.is_empty());
-        let entry = permit.caller().begin_audit(method, permit.namespace())?;
+        let is_exempt = permit.is_logout() || !(login || creates_session(write));
+        let entry = permit.caller().begin_audit_of(method, permit.namespace(), is_exempt)?;
         Ok(entry.map(|entry| AuditEntry {
             login,
             session: format!("{:032x}", u128::from_be_bytes(key.0)),
