@@ -197,17 +197,17 @@ class Cluster:
         self.authority.mkdir()
         self.play(f"cd {self.authority}\n{block('authority')}", quiet=True)
 
-    def issue(self, identity: str, names: str, folder: Path, days: int = 365) -> None:
+    def issue(self, identity: str, names: str, folder: Path, environment: str = "") -> None:
         """Signs a certificate and copies it to where it is used."""
         made = block("certificate").replace("node/eu/eu-1,DNS:eu-1.example", identity + names)
-        self.play(f"cd {self.authority}\n{made.replace('-days 365', f'-days {days}')}", quiet=True)
+        self.play(f"cd {self.authority}\n{environment} {made}", quiet=True)
         for name in ["node.key", "node.pem"]:
             shutil.copy(self.authority / name, folder / name)
 
-    def certify(self, node: Node, days: int = 365) -> None:
-        """Gives a node its certificate."""
+    def certify(self, node: Node, environment: str = "") -> None:
+        """Gives a node its certificate. `environment` has variable assignments for OpenSSL."""
         names = f",DNS:{node.name}.example"
-        self.issue(f"node/{node.region}/{node.name}", names, node.host.files / "etc/sojourn/tls", days)
+        self.issue(f"node/{node.region}/{node.name}", names, node.host.files / "etc/sojourn/tls", environment)
 
     def certify_clients(self) -> None:
         """Gives the operator and the application theirs."""

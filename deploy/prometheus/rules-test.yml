@@ -91,6 +91,29 @@ tests:
             value: 1
   - interval: 5m
     input_series:
+      # Certificates for 72 hours, with all of them or 20 hours left when the test starts.
+      - {series: 'sojourn_certificate_expiry_timestamp_seconds{instance="eu-1"}', values: '259200x40'}
+      - {series: 'sojourn_certificate_lifetime_seconds{instance="eu-1"}', values: '259200x40'}
+      - {series: 'sojourn_certificate_expiry_timestamp_seconds{instance="eu-2"}', values: '72000x40'}
+      - {series: 'sojourn_certificate_lifetime_seconds{instance="eu-2"}', values: '259200x40'}
+      - {series: 'sojourn_port_certificate_expiry_timestamp_seconds{instance="eu-1", port="http"}', values: '72000x40'}
+      - {series: 'sojourn_port_certificate_lifetime_seconds{instance="eu-1", port="http"}', values: '259200x40'}
+      - {series: 'sojourn_port_certificate_expiry_timestamp_seconds{instance="eu-2", port="http"}', values: '259200x40'}
+      - {series: 'sojourn_port_certificate_lifetime_seconds{instance="eu-2", port="http"}', values: '259200x40'}
+      - {series: 'sojourn_audit_log_failing{instance="eu-1"}', values: '0x40'}
+      - {series: 'sojourn_audit_log_failing{instance="eu-2"}', values: '1x40'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 3h
+        exp_samples:
+          - labels: 'ALERTS{alertname="SojournCertificateExpires", alertstate="firing", instance="eu-2", severity="ticket"}'
+            value: 1
+          - labels: 'ALERTS{alertname="SojournCertificateExpires", alertstate="firing", instance="eu-1", port="http", severity="ticket"}'
+            value: 1
+          - labels: 'ALERTS{alertname="SojournAuditLogFails", alertstate="firing", instance="eu-2", severity="page"}'
+            value: 1
+  - interval: 5m
+    input_series:
       # Two sessions expire per second for a day, and then ten per second.
       - {series: 'sojourn_expired_sessions_total{timeout="idle"}', values: '0+600x288 172800+3000x12'}
     promql_expr_test:

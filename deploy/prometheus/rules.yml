@@ -100,13 +100,26 @@ groups:
           remedy: Check time synchronization (NTP). By default, a node stops serving at 500 ms of clock skew.
           runbook_url: docs/operate/alerts.md#sojournclockoff
       - alert: SojournCertificateExpires
-        expr: sojourn_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        # In the last quarter of the lifetime, and at most 14 days ahead. Older releases do not report the lifetime.
+        expr: >-
+          sojourn_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+          unless sojourn_certificate_expiry_timestamp_seconds - time() >= sojourn_certificate_lifetime_seconds / 4
+          or sojourn_port_certificate_expiry_timestamp_seconds - time()
+          < clamp_max(sojourn_port_certificate_lifetime_seconds / 4, 14 * 86400)
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: The TLS certificate of node {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
+          summary: The {{ with $labels.port }}{{ . }} port{{ else }}TLS{{ end }} certificate of node {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           remedy: Issue a new certificate and install it on the node.
           runbook_url: docs/operate/alerts.md#sojourncertificateexpires
+      - alert: SojournAuditLogFails
+        expr: sojourn_audit_log_failing == 1 or increase(sojourn_audit_lines_lost_total[5m]) > 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: Node {{ $labels.instance }} cannot write its audit log
+          remedy: Run `sojourn doctor` to see the error. Free space or repair the disk, and do not restart the node.
+          runbook_url: docs/operate/alerts.md#sojournauditlogfails
       - alert: SojournSettingsDiffer
         # Nodes compare their settings across regions, so this also works with one Prometheus per region.
         expr: max by (peer, setting) (sojourn_setting_differs) == 1

@@ -91,7 +91,16 @@ def test_each_console_action_needs_its_role(cluster, node):
     (session,) = reader.sessions("kim")
     fields = {"namespace": "shop", "user": "kim", "reference": session["reference"], "session_id": "x"}
     fields |= {"node": node.name, "action": "reweight", "weight": 2, "log_filter": "info", "token": ""}
-    for action in "end-session end-all-sessions erase-user explain api-keys plan change log-filter".split():
+    for action in (
+        "end-session",
+        "end-all-sessions",
+        "erase-user",
+        "explain",
+        "api-keys",
+        "plan",
+        "change",
+        "log-filter",
+    ):
         reader.post(action, 403, **fields)
     for action in ("user-sessions", "watch-erasure"):
         reader.post(action, 403, **{**fields, "namespace": "blog"})
