@@ -57,8 +57,11 @@ def test_two_operators_have_their_own_roles_and_names(binaries, tmp_path, pytest
         for client, method in [("ada", "console login"), ("ada", "EndSession"), ("bob", "ViewApiKeys")]:
             audit.find(client=client, method=method, outcome="OK")
 
+        session = cluster.call("eu", "Create", changes={"setAuth": {"principal": "kim", "level": 1}})["sessionId"]
         with audit.unwritable():
             in_browser("endsSessionsWithoutAuditLog", "roles.mjs")
+            with pytest.raises(AssertionError, match="SESSION_REVOKED"):
+                cluster.call("eu", "Get", sessionId=session)
         audit.find(client="cy", method="EndAllSessions", outcome="OK")
 
 

@@ -187,3 +187,16 @@ async fn on_failure_setting_applies_while_log_is_unwritable() {
         assert!(read_lines(&file)[1].contains("AuditGap"));
     }
 }
+
+#[test]
+fn values_beyond_a_limit_are_omitted() {
+    for (value_bytes, bytes_left, is_omitted) in
+        [(10, 100, false), (10, 10, true), (64 << 10, usize::MAX, true)]
+    {
+        let values = ChangedValues::new((), "x".repeat(value_bytes));
+        let line = serde_json::to_string(&AuditRecord::new(AuditEntry::default(), Some(values), bytes_left))
+            .unwrap();
+        assert_eq!(line.contains("values_omitted"), is_omitted);
+        assert_eq!(line.contains("xxx"), !is_omitted);
+    }
+}
