@@ -205,6 +205,7 @@ const ACCESS_REMOVING_METHODS: &[&str] = &[
     "ErasePrincipal",
     "BackchannelLogout",
     "RevokeApiKey",
+    "RevokeCertificate",
     "WatchLogout",
     "WatchErasure",
 ];

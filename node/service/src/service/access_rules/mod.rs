@@ -112,12 +112,12 @@ impl AccessRuleService {
         let coordinator = &self.service.coordinator;
         let caller = permit.caller();
         let _in_flight = caller.acquire_concurrent_request_permit(permit.priority())?;
-        let audit_entry =
-            caller.begin_audit_of(permit.method_name(), "", self.only_removes_access(name, &rule))?;
+        let only_removes_access = changes.iter().all(|(name, rule)| self.only_removes_access(name, rule));
+        let audit_entry = caller.begin_audit_of(permit.method_name(), "", only_removes_access)?;
         let write = async |deadline| {
             let _lock = self.change_lock.lock().await;
             let before = self.read_rules().await?;
-            if let Some(values) = self.describe_change(name, &rule) {
+            if let Some(values) = changes.iter().find_map(|(name, rule)| self.describe_change(name, rule)) {
                 permit.audit_values(values);
             }
             let mut rules = before.clone();

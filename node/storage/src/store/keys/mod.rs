@@ -64,7 +64,7 @@ pub(crate) const CLUSTER_RECORD_KEY: [u8; 1] = [18];
 pub(crate) const KEY_FILE_REVISION_KEY: [u8; 1] = [19];
 
 /// The key of [`Tree::Meta`] that stores the revoked certificates, which a node needs before it opens its records.
-pub(crate) const REVOKED_CERTIFICATES_KEY: [u8; 1] = [24];
+pub(crate) const REVOKED_CERTIFICATES_KEY: [u8; 1] = [20];
 
 /// The format version that [`prepend_version_byte`] puts at the start of a stored value.
 pub const VALUE_FORMAT_VERSION: u8 = 1;
