@@ -81,7 +81,7 @@ fn nonces_are_unique_across_crashes() {
             assert!(
                 nonces.insert(sealed[..CIPHERTEXT_HEADER_BYTES].to_vec()),
                 "nonce reused with key index {:?}",
-                store.current_key_index
+                store.data_keys.read().len() - 1
             );
         }
         disk.crash(Crash::Clean);

@@ -75,7 +75,7 @@ impl RedisKeyService {
                 let attempt = |batch: &RedisFastPathContext<'_>| {
                     batch.attempt_read(batch.derive_key_and_prefetch(name), READ, copy)
                 };
-                if !batch.as_ref().map(attempt).is_some_and(|result| result.is_ok()) {
+                if batch.as_ref().map(attempt).is_none_or(|result| result.is_err()) {
                     waiting.push((name, snapshot));
                 }
             }
