@@ -138,17 +138,26 @@ impl Client {
         self.await_with_request_timeout(node.report_backup(request)).await.map(drop)
     }
 
+    /// Unstable. Sends one of the requests of [`Self::namespaces`].
+    #[doc(hidden)]
+    pub async fn list_namespaces_page(
+        &self,
+        request: &pb::ListNamespacesRequest,
+    ) -> Result<pb::ListNamespacesResponse, Error> {
+        let list = |mut node: ExportServiceClient<Channel>| {
+            let request = request.clone();
+            async move { node.list_namespaces(request).await }
+        };
+        self.send_to_replica(request.partition, list).await
+    }
+
     async fn list_namespaces(&self, includes_tombstones: bool) -> Result<BTreeMap<String, u64>, Error> {
         let mut sessions: BTreeMap<String, u64> = BTreeMap::new();
         let global = self.inner.session_partition_count();
         for partition in 0..=global {
             let mut request = pb::ListNamespacesRequest { partition, ..Default::default() };
             loop {
-                let list = |mut node: ExportServiceClient<Channel>| {
-                    let request = request.clone();
-                    async move { node.list_namespaces(request).await }
-                };
-                let page = self.send_to_replica(partition, list).await?;
+                let page = self.list_namespaces_page(&request).await?;
                 for (namespace, live) in page.live_records {
                     // The global partition stores principals and policies, which do not count as sessions.
                     *sessions.entry(namespace).or_default() += if partition == global { 0 } else { live };

@@ -11,6 +11,7 @@
 mod args;
 mod backup;
 mod commands;
+mod confirm;
 mod demo;
 mod doctor;
 mod export;

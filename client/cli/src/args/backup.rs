@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use sojourn_files::quantity::parse_duration;
 
+use super::ConfirmArgs;
 use super::namespace::ExportImportArgs;
 
 /// The arguments of `sojourn backup`.
@@ -61,4 +62,6 @@ pub(crate) struct RestoreArgs {
     /// The encryption key file, the region to restore into, and the request timeout.
     #[command(flatten)]
     pub(crate) transfer_options: ExportImportArgs,
+    #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
 }

@@ -9,6 +9,7 @@ use sojourn_toolkit::args::levels::{
 };
 use sojourn_toolkit::args::shared::CommonRequestArgs;
 
+use super::ConfirmArgs;
 use super::namespace::POSITIONAL_NAMESPACE_ARG_ID;
 
 /// The arguments of `sojourn principal`, which lists or revokes the sessions of a user or machine.
@@ -107,6 +108,8 @@ local region. The exit code is 5 if a region listed in --wait has not applied th
         /// Wait until these regions, or all regions, have applied the logout.
         #[arg(long, value_delimiter = ',', value_name = "all|REGION,...")]
         wait: Vec<String>,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
     /// Log a principal out, and remove their name, devices and session content from all nodes.
     #[command(after_help = "\
@@ -122,6 +125,8 @@ delivered events keep their data. The exit code is 5 if --wait times out.")]
         principal: String,
         #[command(flatten)]
         wait: ErasureWaitArgs,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
     /// Show how far an earlier `principal erase` has progressed in each region.
     #[command(after_help = "\
@@ -168,7 +173,7 @@ Examples:
   sojourn policy set --namespace bank --preset aal3 --sessions-max 3 --tighten-at-once
 
 A policy sets a namespace's timeouts, limits and default consistency levels. `set` replaces the
-whole policy. Settings that you omit fall back to the node configuration.")]
+whole policy, unless you pass --keep.")]
 pub(crate) struct PolicyArgs {
     /// The `sojourn policy` subcommand to run.
     #[command(subcommand)]
@@ -191,7 +196,7 @@ pub(crate) enum PolicyCommand {
     /// List all namespaces that have a policy, with their settings.
     #[command(after_help = "Example:\n  sojourn policy list")]
     List,
-    /// Replace a namespace's policy.
+    /// Replace or change a namespace's policy.
     Set(PolicySetArgs),
 }
 
@@ -204,9 +209,11 @@ Examples:
   sojourn policy set --namespace bank --preset aal3 --sessions-max 3 --tighten-at-once
   sojourn policy set --namespace shop --idle 2h --write-consistency local-quorum
   sojourn policy set --namespace shop --idle 2h --consistency each-quorum
+  sojourn policy set shop --idle 2h --keep      # change only this setting
+  sojourn policy set shop --unset sessions-max  # remove only this setting
 
-This command replaces the whole policy. Settings that you omit fall back to the node
-configuration.
+Without --keep or --unset, this command replaces the whole policy. Settings that you omit then
+fall back to the node configuration.
 
 --consistency and --durability apply only to this policy change. To set the defaults for session
 requests, use --write-consistency, --read-consistency and --write-durability.")]
@@ -256,10 +263,36 @@ pub(crate) struct PolicySetArgs {
     /// Durability for writes that do not specify one.
     #[arg(long, value_enum, value_name = "LEVEL")]
     pub(crate) write_durability: Option<DurabilityLevel>,
+    /// Keep the policy's other settings, instead of removing them.
+    #[arg(long)]
+    pub(crate) keep: bool,
+    /// Remove these settings, and keep the others.
+    #[arg(long, value_enum, value_name = "SETTINGS", value_delimiter = ',')]
+    pub(crate) unset: Vec<PolicySetting>,
     /// Replicas that must acknowledge this policy change [default: local-one].
     #[arg(long, value_enum)]
     pub(crate) consistency: Option<WriteConsistencyLevel>,
     /// When this policy change is flushed to disk [default: buffered].
     #[arg(long, value_enum)]
     pub(crate) durability: Option<DurabilityLevel>,
+    #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
+}
+
+/// A policy setting, named after the option that sets it.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum PolicySetting {
+    Idle,
+    Absolute,
+    AttributesMax,
+    ValueBytesMax,
+    SessionBytesMax,
+    SessionsMax,
+    Refuse,
+    AdoptedIds,
+    TightenAtOnce,
+    TokenClaims,
+    WriteConsistency,
+    ReadConsistency,
+    WriteDurability,
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::namespace::POSITIONAL_NAMESPACE_ARG_ID;
-use super::{AccessChangeArgs, AccessRequestArgs};
+use super::{AccessChangeArgs, AccessRequestArgs, ConfirmArgs};
 
 /// The subcommands of `sojourn access`, which manages grants.
 #[derive(Debug, Subcommand)]
@@ -25,6 +25,8 @@ pub(crate) enum AccessCommand {
         grant: Vec<String>,
         #[command(flatten)]
         change: AccessChangeArgs,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
     /// Remove all of a client's grants, including those in grants files.
     #[command(after_help = "Example:\n  sojourn access revoke shop --wait all")]
@@ -34,6 +36,8 @@ pub(crate) enum AccessCommand {
         client: String,
         #[command(flatten)]
         change: AccessChangeArgs,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
     /// Undo `set` and `revoke`, so that the grants file applies to a client again.
     #[command(after_help = "Example:\n  sojourn access reset shop")]
@@ -43,6 +47,8 @@ pub(crate) enum AccessCommand {
         client: String,
         #[command(flatten)]
         change: AccessChangeArgs,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
     /// List the grants that are in effect.
     #[command(after_help = "Example:\n  sojourn access list")]

@@ -7,6 +7,7 @@ mod backup;
 mod certificate;
 mod check;
 mod cluster;
+mod confirm;
 mod directory;
 mod feed;
 mod forward;
@@ -39,8 +40,10 @@ pub(crate) use self::backup::{BackupArgs, RestoreArgs};
 pub(crate) use self::certificate::{CertificateCommand, RevokeCertificateArgs};
 pub(crate) use self::check::{CheckCommand, CheckRedisUsageArgs, SAMPLE_KEYS_DEFAULT};
 pub(crate) use self::cluster::{DemoArgs, LinkCommand, NodeCommand, NodeSelectionArgs, StatusArgs, UpArgs};
+pub(crate) use self::confirm::ConfirmArgs;
 pub(crate) use self::directory::{
-    AwaitedStage, ErasureWaitArgs, PolicyArgs, PolicyCommand, PolicySetArgs, PrincipalArgs, PrincipalCommand,
+    AwaitedStage, ErasureWaitArgs, PolicyArgs, PolicyCommand, PolicySetArgs, PolicySetting, PrincipalArgs,
+    PrincipalCommand,
 };
 pub(crate) use self::feed::{ArchiveArgs, ExplainArgs, FeedConnectionArgs, WatchArgs};
 pub(crate) use self::forward::ForwardArgs;

@@ -7,6 +7,8 @@ use clap::{Args, Subcommand};
 use sojourn_files::quantity::parse_duration;
 use sojourn_toolkit::args::levels::WriteArgs;
 
+use super::ConfirmArgs;
+
 /// An optional namespace name, given either as a positional argument or with `--namespace`.
 #[derive(Args, Debug)]
 pub(crate) struct NamespaceArgs {
@@ -83,6 +85,7 @@ The file contains a random 256-bit key and is readable only by its owner.")]
     /// Permanently revoke every session in a namespace, in all regions.
     #[command(after_help = "\
 Examples:
+  sojourn namespace logout shop --dry-run    # count the sessions
   sojourn namespace logout shop
   sojourn namespace logout shop --wait all   # wait until every region has applied the logout
 
@@ -100,6 +103,8 @@ The exit code is 5 if a region listed in --wait has not applied the logout withi
         /// The region to send requests to, and the request timeout.
         #[command(flatten)]
         region_and_timeout: RequestRegionAndTimeoutArgs,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
 }
 
@@ -149,6 +154,8 @@ pub(crate) struct ImportArgs {
     /// The encryption key file, the region to import into, and the request timeout.
     #[command(flatten)]
     pub(crate) transfer_options: ExportImportArgs,
+    #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
 }
 
 /// The options that the export, import, backup and restore commands share: the encryption key file, the

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::{AccessChangeArgs, AccessRequestArgs};
+use super::{AccessChangeArgs, AccessRequestArgs, ConfirmArgs};
 
 /// The subcommands of `sojourn redis-rule`.
 #[derive(Debug, Subcommand)]
@@ -23,6 +23,8 @@ pub(crate) enum RedisRuleCommand {
         keep: bool,
         #[command(flatten)]
         change: AccessChangeArgs,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
     /// Remove the rule for a key prefix.
     #[command(after_help = "Example:\n  sojourn redis-rule remove login:")]
@@ -32,6 +34,8 @@ pub(crate) enum RedisRuleCommand {
         prefix: String,
         #[command(flatten)]
         change: AccessChangeArgs,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
     /// List the cluster's rules, without those in configuration files.
     #[command(after_help = "Example:\n  sojourn redis-rule list")]

@@ -13,7 +13,9 @@ use super::access_rules;
 use super::sources::{RestoreSource, find_restore_sources};
 use super::store::Location;
 use crate::args::RestoreArgs;
-use crate::export::{LOGOUTS_AFTER_EXPORT_WARNING, import_files, read_export_key, report_import_counts};
+use crate::export::{
+    LOGOUTS_AFTER_EXPORT_WARNING, import_files, plan_import, read_export_key, report_import_counts,
+};
 use crate::time_format::{format_datetime, format_relative_time};
 
 /// Verifies the given backups and imports them. With `--verify`, only verifies them.
@@ -37,15 +39,27 @@ pub(crate) async fn restore_backups(
         output.print_json(&summary);
         return Ok(());
     }
-    let client = args.transfer_options.region_and_timeout.connect(&resolve_target()?).await?;
+    let target = resolve_target()?;
+    let client = args.transfer_options.region_and_timeout.connect(&target).await?;
+    // Import all sources together, so that the logouts in a newer backup end the sessions in an older one.
+    let files: Vec<_> = backups.iter_mut().flat_map(|source| source.files.drain(..)).collect();
+    if args.confirm.wants_plan() {
+        let mut plan = plan_import(&client, &files, &key).await?;
+        if !args.skip_access_rules && backups.iter().any(|source| source.access_rules.is_some()) {
+            plan.warnings.push(
+                "this also merges the backup's API keys, grants and Redis rules; --skip-access-rules omits them".to_owned(),
+            );
+        }
+        if !args.confirm.review(&plan, &target, output).await? {
+            return Ok(());
+        }
+    }
     // The rules go first, so that a revoked key in a keys file never reaches a restored session.
     if !args.skip_access_rules {
         let snapshots = backups.iter().filter_map(|source| source.access_rules.as_ref());
         let counts = access_rules::import(&client, snapshots, output).await?;
         summary["access_rules"] = json!({ "merged": counts.merged, "too_old": counts.too_old });
     }
-    // Import all sources together, so that the logouts in a newer backup end the sessions in an older one.
-    let files: Vec<_> = backups.iter_mut().flat_map(|source| source.files.drain(..)).collect();
     let import_counts = import_files(&client, &files, &key, output).await?;
     output.print_json(&report_import_counts(summary, &import_counts, output));
     match import_counts.refused {

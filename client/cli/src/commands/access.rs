@@ -8,34 +8,50 @@ use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
+use super::grants_plan::{PreviousGrants, format_grant};
 use crate::args::{AccessCommand, AccessTestArgs};
+use crate::confirm::look_up;
 
 pub(crate) async fn run(
     resolve_target: impl FnOnce() -> Result<ClusterLocation, CliError>,
     command: AccessCommand,
     output: &Output,
 ) -> Result<(), CliError> {
-    let (client, grants, change) = match command {
+    let (client, grants, change, confirm) = match command {
         AccessCommand::Test(args) => return test(args, output),
         AccessCommand::List(request) => {
             return list(&request.connect(&resolve_target()?).await?, output).await;
         }
-        AccessCommand::Set { client, grant, change } => (client, Some(grant), change),
-        AccessCommand::Revoke { client, change } => (client, Some(Vec::new()), change),
-        AccessCommand::Reset { client, change } => (client, None, change),
+        AccessCommand::Set { client, grant, change, confirm } => (client, Some(grant), change, confirm),
+        AccessCommand::Revoke { client, change, confirm } => (client, Some(Vec::new()), change, confirm),
+        AccessCommand::Reset { client, change, confirm } => (client, None, change, confirm),
     };
     let request = SetGrantsRequest {
         client: client.clone(),
         grants: grants.iter().flatten().map(|text| parse_grant(text)).collect(),
         reset: grants.is_none(),
     };
-    let response = change.connect(&resolve_target()?).await?.set_grants(request).await?;
+    let target = resolve_target()?;
+    let cluster = change.connect(&target).await?;
+    // A revocation must not depend on this request.
+    let previous = look_up(PreviousGrants::fetch(&cluster, &client)).await;
+    if confirm.wants_plan() {
+        let plan = PreviousGrants::plan(previous.as_ref(), &client, grants.as_deref());
+        if !confirm.review(&plan, &target, output).await? {
+            return Ok(());
+        }
+    }
+    let response = cluster.set_grants(request).await?;
     output.print_line(match grants.as_deref() {
         None => format!("client {client} follows the grants file again, or has full access if there is none"),
         Some([]) => format!("revoked all grants of client {client}"),
         Some(grants) => format!("client {client} now has only {}", grants.join(", ")),
     });
-    change.report(&response, json!({ "client": client, "grants": grants }), output)
+    let mut result = json!({ "client": client, "grants": grants });
+    if let Ok(previous) = &previous {
+        previous.report(grants.as_deref(), &mut result, output);
+    }
+    change.report(&response, result, output)
 }
 
 /// The node validates the parts.
@@ -45,8 +61,6 @@ fn parse_grant(text: &str) -> Grant {
 }
 
 async fn list(cluster: &Client, output: &Output) -> Result<(), CliError> {
-    let format_grant =
-        |Grant { role, namespace }| if namespace.is_empty() { role } else { format!("{role}:{namespace}") };
     let mut table = Table::new(["CLIENT", "SOURCE", "GRANTS"]);
     let mut clients = Vec::new();
     for entry in cluster.list_grants(ListGrantsRequest {}).await?.clients {

@@ -9,6 +9,7 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
 use crate::args::{AwaitedStage, ErasureWaitArgs};
+use crate::confirm::UnknownNamespace;
 use crate::time_format::format_rfc3339;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -38,7 +39,13 @@ impl ErasureCommand<'_> {
             "check again with: sojourn principal erasure {} --namespace {}",
             receipt.token, self.namespace
         ));
-        self.finish(receipt, json!({ "sessions_ended": response.sessions_ended })).await
+        let unknown = match response.sessions_ended {
+            0 => UnknownNamespace::detect(self.client, self.namespace).await,
+            _ => None,
+        };
+        let mut result = json!({ "sessions_ended": response.sessions_ended });
+        UnknownNamespace::report(unknown.as_ref(), &mut result, self.output);
+        self.finish(receipt, result).await
     }
 
     pub(super) async fn show_receipt(&self, token: &str) -> Result<(), CliError> {

@@ -10,11 +10,14 @@ use sojourn_toolkit::host;
 use sojourn_toolkit::output::{Output, Table};
 
 use super::levels::with_write_levels;
+use super::logout_plans::plan_namespace_logout;
 use super::receipt::{self, AwaitedRegions, with_region_wait};
 use crate::args::{ExportArgs, ImportArgs, NamespaceCommand, RequestRegionAndTimeoutArgs};
+use crate::confirm::UnknownNamespace;
 use crate::export::{
     ExportEncryptionKey, ExportSummary, LOGOUTS_AFTER_EXPORT_WARNING, VerifiedExportFile,
-    export_file_error_to_cli_error, export_namespace, import_files, read_export_key, report_import_counts,
+    export_file_error_to_cli_error, export_namespace, import_files, plan_import, read_export_key,
+    report_import_counts,
 };
 use crate::time_format::{format_datetime, format_file_timestamp, format_relative_time};
 
@@ -41,16 +44,26 @@ pub(crate) async fn run(
         }
         NamespaceCommand::Export(args) => run_export(target, args, output).await,
         NamespaceCommand::Import(args) => run_import(target, args, output).await,
-        NamespaceCommand::Logout { namespace, write, wait, region_and_timeout } => {
+        NamespaceCommand::Logout { namespace, write, wait, region_and_timeout, confirm } => {
             let client = region_and_timeout.connect(target).await?;
             let namespace = namespace.into_name();
+            if confirm.wants_plan()
+                && !confirm.review(&plan_namespace_logout(&client, &namespace).await, target, output).await?
+            {
+                return Ok(());
+            }
             let request = with_write_levels!(client.end_namespace(&namespace), write);
             let response = with_region_wait!(request, AwaitedRegions::new(wait.clone())).await?;
-            output.print_line(format!("revoked all sessions in namespace {namespace}"));
+            let unknown = UnknownNamespace::detect(&client, &namespace).await;
+            output.print_line(match unknown {
+                None => format!("revoked all sessions in namespace {namespace}"),
+                Some(_) => format!("recorded the logout, but found no session in namespace {namespace}"),
+            });
             receipt::print_revocation_receipt(&response.receipt, output);
-            output.print_json(
-                &json!({ "namespace": namespace, "receipt": receipt::to_json(&response.receipt) }),
-            );
+            let mut result =
+                json!({ "namespace": namespace, "receipt": receipt::to_json(&response.receipt) });
+            UnknownNamespace::report(unknown.as_ref(), &mut result, output);
+            output.print_json(&result);
             receipt::ensure_revocation_applied(&response.receipt, &wait)
         }
     }
@@ -135,7 +148,13 @@ async fn run_import(target: &ClusterLocation, args: ImportArgs, output: &Output)
     let ago = format_relative_time(header.began_at_ms, host::now_unix_ms());
     output.print_note(format!("namespace {} was exported at {at}, {ago}", header.namespace));
     output.print_note(LOGOUTS_AFTER_EXPORT_WARNING);
-    let import_counts = import_files(&client, std::slice::from_ref(&file), &key, output).await?;
+    let files = std::slice::from_ref(&file);
+    if args.confirm.wants_plan()
+        && !args.confirm.review(&plan_import(&client, files, &key).await?, target, output).await?
+    {
+        return Ok(());
+    }
+    let import_counts = import_files(&client, files, &key, output).await?;
     output.print_json(&report_import_counts(
         json!({ "namespace": header.namespace }),
         &import_counts,

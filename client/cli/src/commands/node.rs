@@ -9,6 +9,7 @@ use sojourn_toolkit::output::{Output, Table};
 use super::members::connect_to_named_or_any_node;
 use super::status::in_sync_to_json;
 use crate::args::{NodeCommand, NodeSelectionArgs};
+use crate::confirm::{announce_cluster, require_confirmation};
 use crate::nodes;
 
 /// Runs a `sojourn node` subcommand. `kill`, `stop`, `restart` and `list` work only on a local cluster.
@@ -23,6 +24,14 @@ pub(crate) async fn run(
     | NodeCommand::Restart { name: node_name } = &command
     {
         ClusterState::read(target.local_dir()?)?.find_node(node_name)?;
+    }
+    if let NodeCommand::Drain(_)
+    | NodeCommand::Remove(_)
+    | NodeCommand::Replace(_)
+    | NodeCommand::Reweight(_)
+    | NodeCommand::ServeAlone { .. } = &command
+    {
+        announce_cluster(target).await?;
     }
     let any_node = NodeSelectionArgs { node: None };
     let request = match command {
@@ -81,7 +90,7 @@ async fn serve_alone(
     if !is_confirmed {
         let question =
             format!("If the rest of its region is running, this causes split brain. Let {name} serve alone?");
-        nodes::require_confirmation(&question, "add --yes if the other nodes are down", output).await?;
+        require_confirmation(&question, "add --yes if the other nodes are down", output).await?;
     }
     let client =
         connect_to_named_or_any_node(target, &NodeSelectionArgs { node: Some(name.to_owned()) }).await?;

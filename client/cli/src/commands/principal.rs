@@ -11,9 +11,11 @@ use sojourn_toolkit::output::{Output, Table};
 
 use super::erasure::ErasureCommand;
 use super::levels::with_write_levels;
+use super::logout_plans::{plan_erasure, plan_global_logout};
 use super::receipt::{self, AwaitedRegions, with_region_wait};
 use super::session::{parse_causal_token, read_session_id};
 use crate::args::{PrincipalArgs, PrincipalCommand};
+use crate::confirm::UnknownNamespace;
 use crate::time_format::format_relative_time;
 
 /// Lists or revokes the sessions of a principal (a user or machine), or shows which regions have applied an
@@ -42,7 +44,14 @@ pub(crate) async fn run(
             output.print_json(&json!({ "ended": reference, "reason": reason, "receipt": receipt_json }));
             receipt::ensure_revocation_applied(&receipt, &wait)
         }
-        PrincipalCommand::Erase { principal, wait } => {
+        PrincipalCommand::Erase { principal, wait, confirm } => {
+            if confirm.wants_plan()
+                && !confirm
+                    .review(&plan_erasure(&client, namespace, &principal).await?, target, output)
+                    .await?
+            {
+                return Ok(());
+            }
             ErasureCommand { client: &client, namespace, wait, output }.erase(&principal).await
         }
         PrincipalCommand::Erasure { token, wait } => {
@@ -55,8 +64,14 @@ pub(crate) async fn run(
             output.print_json(&receipt::to_json(&receipt));
             receipt::ensure_revocation_applied(&receipt, &wait)
         }
-        PrincipalCommand::Logout { principal, keep, write, wait } => {
+        PrincipalCommand::Logout { principal, keep, write, wait, confirm } => {
             let keep = keep.as_deref().map(read_session_id).transpose()?;
+            if confirm.wants_plan() {
+                let plan = plan_global_logout(&client, namespace, &principal, keep.is_some()).await?;
+                if !confirm.review(&plan, target, output).await? {
+                    return Ok(());
+                }
+            }
             let request = with_write_levels!(client.end_all_sessions(namespace, &principal), write);
             let request = with_region_wait!(request, AwaitedRegions::new(wait.clone()));
             let request = match &keep {
@@ -67,15 +82,19 @@ pub(crate) async fn run(
             let receipt = &report.logout.receipt;
             output.print_line(summarize_logout(report.sessions_ended, keep.is_some()));
             receipt::print_revocation_receipt(receipt, output);
-            warn_about_missed_sessions(&report, namespace, output);
-            output.print_json(&json!({
+            let mut result = json!({
                 "principal": principal,
                 "kept": keep.is_some(),
                 "receipt": receipt::to_json(receipt),
                 "sessions_ended": report.sessions_ended,
-                "namespace_unknown": report.namespace_unknown,
                 "sessions_without_user": report.sessions_without_user,
-            }));
+            });
+            // The node knows only its own partitions, and an older release does not check at all.
+            let is_doubtful = report.namespace_unknown || report.sessions_ended.is_none();
+            let unknown = if is_doubtful { UnknownNamespace::detect(&client, namespace).await } else { None };
+            UnknownNamespace::report(unknown.as_ref(), &mut result, output);
+            warn_about_missed_sessions(&report, namespace, output);
+            output.print_json(&result);
             receipt::ensure_revocation_applied(receipt, &wait)
         }
     }
@@ -92,12 +111,6 @@ fn summarize_logout(sessions_ended: Option<u32>, keeps_one: bool) -> String {
 }
 
 fn warn_about_missed_sessions(report: &LogoutReport, namespace: &str, output: &Output) {
-    if report.namespace_unknown {
-        output.print_note(format!(
-            "warning: the node knows no namespace {namespace:?}; check --namespace against \
-             `sojourn namespace list`"
-        ));
-    }
     // In a native namespace, sessions without a user are normally just anonymous visitors.
     let is_redis = namespace.split('.').next() == Some("redis");
     if report.sessions_without_user > 0 && (is_redis || report.sessions_ended == Some(0)) {

@@ -8,6 +8,7 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
 use crate::args::RedisRuleCommand;
+use crate::confirm::{Plan, SettingChange, changed_meanwhile, find_similar_name, look_up};
 
 pub(crate) async fn run(
     target: &ClusterLocation,
@@ -16,10 +17,9 @@ pub(crate) async fn run(
 ) -> Result<(), CliError> {
     match command {
         RedisRuleCommand::List(request) => list(&request.connect(target).await?, output).await,
-        RedisRuleCommand::Set { prefix, settings, keep, change } => {
+        RedisRuleCommand::Set { prefix, settings, keep, change, confirm } => {
             let cluster = change.connect(target).await?;
-            let rules = cluster.list_redis_rules(ListRedisRulesRequest {}).await?.rules;
-            let previous = rules.into_iter().find(|rule| rule.starts_with == prefix).unwrap_or_default();
+            let previous = fetch_rule(&cluster, &prefix).await?;
             let requested = RedisRule {
                 starts_with: prefix,
                 after_delete: settings.after_delete,
@@ -28,6 +28,20 @@ pub(crate) async fn run(
                 listed: settings.listed,
             };
             let rule = if keep { with_defaults(requested, previous.clone()) } else { requested };
+            if confirm.wants_plan() {
+                let mut plan = build_plan("set", &previous, &rule);
+                if plan.changes.iter().any(SettingChange::is_removal) {
+                    plan.warnings.push(
+                        "this removes the settings that you omitted; pass --keep to keep them".to_owned(),
+                    );
+                }
+                if !confirm.review(&plan, target, output).await? {
+                    return Ok(());
+                }
+                if fetch_rule(&cluster, &rule.starts_with).await? != previous {
+                    return Err(changed_meanwhile("the rule"));
+                }
+            }
             let response = cluster.set_redis_rule(SetRedisRuleRequest { rule: Some(rule.clone()) }).await?;
             output.print_line(format!("set the rule for prefix {:?}", rule.starts_with));
             let removed = removed_settings(&previous, &rule);
@@ -41,14 +55,74 @@ pub(crate) async fn run(
             result["removed_settings"] = removed.into();
             change.report(&response, result, output)
         }
-        RedisRuleCommand::Remove { prefix, change } => {
+        RedisRuleCommand::Remove { prefix, change, confirm } => {
+            let cluster = change.connect(target).await?;
             let rule = RedisRule { starts_with: prefix, ..RedisRule::default() };
-            let request = SetRedisRuleRequest { rule: Some(rule.clone()) };
-            let response = change.connect(target).await?.set_redis_rule(request).await?;
+            let rules = look_up(fetch_rules(&cluster)).await;
+            let warning =
+                rules.as_ref().ok().and_then(|rules| warn_about_unknown_prefix(rules, &rule.starts_with));
+            if confirm.wants_plan() {
+                let mut plan = build_plan("remove", &find_rule(rules?, &rule.starts_with), &rule);
+                plan.warnings.extend(warning.clone());
+                if !confirm.review(&plan, target, output).await? {
+                    return Ok(());
+                }
+            }
+            let response = cluster.set_redis_rule(SetRedisRuleRequest { rule: Some(rule.clone()) }).await?;
             output.print_line(format!("the cluster now has no rule for prefix {:?}", rule.starts_with));
-            change.report(&response, to_json(&rule), output)
+            let mut result = to_json(&rule);
+            result["prefix_unknown"] = warning.is_some().into();
+            if let Some(warning) = warning {
+                output.print_note(format!("warning: {warning}"));
+            }
+            change.report(&response, result, output)
         }
     }
+}
+
+async fn fetch_rules(cluster: &Client) -> Result<Vec<RedisRule>, CliError> {
+    Ok(cluster.list_redis_rules(ListRedisRulesRequest {}).await?.rules)
+}
+
+async fn fetch_rule(cluster: &Client, prefix: &str) -> Result<RedisRule, CliError> {
+    Ok(find_rule(fetch_rules(cluster).await?, prefix))
+}
+
+fn find_rule(rules: Vec<RedisRule>, prefix: &str) -> RedisRule {
+    rules.into_iter().find(|rule| rule.starts_with == prefix).unwrap_or_default()
+}
+
+fn warn_about_unknown_prefix(rules: &[RedisRule], prefix: &str) -> Option<String> {
+    let hint = match find_similar_name(prefix, rules.iter().map(|rule| rule.starts_with.as_str())) {
+        Some(similar) if similar == prefix => return None,
+        Some(similar) => format!("; did you mean {similar:?}?"),
+        None => String::new(),
+    };
+    Some(format!("found no rule for prefix {prefix:?}{hint}"))
+}
+
+fn build_plan(verb: &str, previous: &RedisRule, rule: &RedisRule) -> Plan {
+    let settings = |rule: &RedisRule| {
+        [
+            ("after_delete", rule.after_delete.clone()),
+            ("principal", rule.principal.as_ref().map(|paths| paths.replace('\n', ", "))),
+            ("merge_json", rule.json.map(|it| it.to_string())),
+            ("listed", rule.listed.map(|it| it.to_string())),
+        ]
+    };
+    let mut plan = Plan::new(format!("{verb} the rule for prefix {:?}", rule.starts_with));
+    plan.changes = std::iter::zip(settings(previous), settings(rule))
+        .filter(|(old, new)| old != new)
+        .map(|((name, from), (_, to))| SettingChange { setting: name.to_owned(), from, to })
+        .collect();
+    let drops_path = paths_of(previous).any(|old| paths_of(rule).all(|new| new != old));
+    plan.is_destructive = drops_path || plan.changes.iter().any(SettingChange::is_removal);
+    if paths_of(rule).any(|new| paths_of(previous).all(|old| new != old)) {
+        plan.warnings.push(
+            "an existing key ends at its next write if its user has since had a global logout".to_owned(),
+        );
+    }
+    plan
 }
 
 fn with_defaults(rule: RedisRule, defaults: RedisRule) -> RedisRule {
@@ -80,7 +154,7 @@ fn paths_of(rule: &RedisRule) -> impl Iterator<Item = &str> {
 }
 
 async fn list(cluster: &Client, output: &Output) -> Result<(), CliError> {
-    let rules = cluster.list_redis_rules(ListRedisRulesRequest {}).await?.rules;
+    let rules = fetch_rules(cluster).await?;
     output.print_json(&json!({ "rules": rules.iter().map(to_json).collect::<Vec<_>>() }));
     let mut table = Table::new(["PREFIX", "AFTER DELETE", "PRINCIPAL", "MERGE JSON", "LISTED"]);
     for rule in rules {

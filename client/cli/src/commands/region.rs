@@ -6,6 +6,7 @@ use sojourn_toolkit::output::Output;
 
 use super::members::connect_to_named_or_any_node;
 use crate::args::{NodeSelectionArgs, RegionCommand};
+use crate::confirm::announce_cluster;
 use crate::nodes;
 
 /// Permanently removes all nodes of a region.
@@ -16,5 +17,6 @@ pub(crate) async fn run(
 ) -> Result<(), CliError> {
     let client = connect_to_named_or_any_node(target, &NodeSelectionArgs { node: None }).await?;
     let RegionCommand::Remove(args) = command;
+    announce_cluster(target).await?;
     nodes::remove_region(&client, &args, output).await
 }

@@ -13,8 +13,8 @@ use sojourn_toolkit::output::{Output, Table};
 
 use super::members::REQUEST_TIMEOUT;
 use crate::args::UpgradeCommand;
+use crate::confirm::{announce_cluster, require_confirmation};
 use crate::doctor::{find_rejected_releases, upgrade_state};
-use crate::nodes::require_confirmation;
 
 /// The node contacts every member three times, and must have the time to name those that do not respond.
 const FINALIZE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -58,6 +58,7 @@ async fn finalize(
         return Err(CliError::ChecksFailed("no node runs this release; upgrade all nodes first".to_owned()));
     };
     if !is_confirmed && state.is_reversible() {
+        announce_cluster(target).await?;
         let question = "Afterward, no node can return to the previous release. Finalize the upgrade?";
         require_confirmation(question, "add --yes to give up the rollback", output).await?;
     }

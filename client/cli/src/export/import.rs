@@ -29,10 +29,7 @@ pub(crate) async fn import_files(
     key: &ExportEncryptionKey,
     output: &Output,
 ) -> Result<ImportResponse, CliError> {
-    let mut files_by_namespace = BTreeMap::<&str, Vec<_>>::new();
-    for file in files {
-        files_by_namespace.entry(&file.header.namespace).or_default().push(file);
-    }
+    let files_by_namespace = group_by_namespace(files);
     let counts = files.iter().map(|file| file.record_counts);
     let mut import = Import {
         client,
@@ -51,6 +48,14 @@ pub(crate) async fn import_files(
         passes.extend(later_stages.into_iter().map(|stage| (stage, namespace)));
     }
     Ok(import.totals)
+}
+
+pub(super) fn group_by_namespace(files: &[VerifiedExportFile]) -> BTreeMap<&str, Vec<&VerifiedExportFile>> {
+    let mut files_by_namespace = BTreeMap::<&str, Vec<_>>::new();
+    for file in files {
+        files_by_namespace.entry(&file.header.namespace).or_default().push(file);
+    }
+    files_by_namespace
 }
 
 struct Import<'a> {

@@ -4,7 +4,6 @@
 //! Every step starts from the cluster's current state, so a command can be interrupted at any point and run
 //! again.
 
-mod confirm;
 mod plan;
 mod progress;
 mod snapshot;
@@ -18,13 +17,13 @@ use sojourn_client::cluster_types::{Member, NodeAction, NodeChange, NodeState};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
-pub(crate) use self::confirm::require_confirmation;
 use self::plan::MembershipChangePreview;
 use self::progress::MembershipChangeMonitor;
 use self::snapshot::ClusterSnapshot;
 use self::verification::ReplicaVerification;
 use crate::args::{DrainNodeArgs, MembershipChangeFlags, RemoveNodeArgs, ReplaceNodeArgs, ReweightNodeArgs};
 use crate::commands::members::node_state_name;
+use crate::confirm::require_confirmation;
 
 /// The state that is shared by the steps of one command that changes the cluster's membership, such as
 /// `sojourn node drain`.

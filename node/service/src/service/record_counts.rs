@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sojourn_base::status::Failure;
+use sojourn_model::directory::NamespacePolicy;
 use sojourn_model::session::view::SessionFieldView;
 use sojourn_model::session::{Key, Partition, RedisKeyGeneration, SessionIdSecretHash, SessionView};
 use sojourn_proto::cluster::v1::EXACT_COUNT_RECORDS_MAX;
+use sojourn_proto::export::v1::{PolicyImpact, PolicyPreview};
 
 use crate::coordinator::{RequestedSession, is_left_by_logout};
 use crate::service::SessionRequestService;
@@ -34,6 +36,7 @@ pub(super) struct RecordCounts {
     pub(super) expired_or_revoked_by_namespace: BTreeMap<String, u64>,
     /// The number of live records in each namespace that have no principal.
     without_user_by_namespace: BTreeMap<String, u64>,
+    pub(super) policy_impact: PolicyImpact,
     /// The key after which the next scan continues, or `None` if the scan reached the end of the partition.
     pub(super) resume_after_key: Option<Key>,
     scanned_record_count: usize,
@@ -49,8 +52,9 @@ impl SessionRequestService {
         &self,
         partition: Partition,
         after: Option<Key>,
+        preview: Option<&PolicyPreview>,
     ) -> Result<RecordCounts, Failure> {
-        self.count_records_with_limit(partition, after, RECORDS_SCANNED_PER_COUNT_MAX).await
+        self.count_records_with_limit(partition, after, RECORDS_SCANNED_PER_COUNT_MAX, preview).await
     }
 
     /// Unstable. Returns the number of live sessions in the partitions that this node serves.
@@ -123,7 +127,7 @@ impl SessionRequestService {
                     && self.coordinator.env.clock.monotonic() < deadline
             {
                 let counts = self
-                    .count_records_with_limit(partition, None, RECORDS_SCANNED_PER_COUNT_MAX - scanned)
+                    .count_records_with_limit(partition, None, RECORDS_SCANNED_PER_COUNT_MAX - scanned, None)
                     .await?;
                 selected += select(&counts);
                 scanned += counts.scanned_record_count;
@@ -142,6 +146,7 @@ impl SessionRequestService {
         partition: Partition,
         after: Option<Key>,
         records_max: usize,
+        preview: Option<&PolicyPreview>,
     ) -> Result<RecordCounts, Failure> {
         let mut totals = RecordCounts { resume_after_key: after, ..RecordCounts::default() };
         while totals.scanned_record_count < records_max {
@@ -163,6 +168,11 @@ impl SessionRequestService {
                     &mut totals.expired_or_revoked_by_namespace
                 };
                 *counts.entry(namespace.to_owned()).or_default() += 1;
+                if let Some(preview) =
+                    preview.filter(|it| is_live && key.is_session() && it.namespace == namespace)
+                {
+                    self.add_policy_impact(&mut totals.policy_impact, preview, view.clone(), now_ms)?;
+                }
                 if is_live && may_have_unknown_user(view)? {
                     *totals.without_user_by_namespace.entry(namespace.to_owned()).or_default() += 1;
                 }
@@ -174,6 +184,34 @@ impl SessionRequestService {
             }
         }
         Ok(totals)
+    }
+
+    fn add_policy_impact(
+        &self,
+        impact: &mut PolicyImpact,
+        preview: &PolicyPreview,
+        mut session: SessionView<'_>,
+        now_ms: u64,
+    ) -> Result<(), Failure> {
+        let policy = NamespacePolicy {
+            idle_timeout_ms: preview.idle_timeout_ms,
+            absolute_timeout_ms: preview.absolute_timeout_ms,
+            tighten_at_once: Some(1),
+            ..NamespacePolicy::default()
+        };
+        let expiry_ms =
+            policy.expiry_of_existing_session_ms(session.created().wall_ms(), session.last_seen_ms());
+        if expiry_ms.is_some_and(|expiry_ms| expiry_ms <= now_ms) {
+            impact.expired += 1;
+        } else if preview.limits_sessions
+            && let Some(login) = session.take_auth_state()?
+            && !login.attributed_user().is_empty()
+        {
+            impact
+                .principal_hashes
+                .push(self.coordinator.pseudonym(&preview.namespace, login.attributed_user()));
+        }
+        Ok(())
     }
 }
 

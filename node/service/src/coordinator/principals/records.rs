@@ -184,6 +184,13 @@ impl PrincipalAndPolicyReader {
         Key::derive_for_cluster_wide_record(&self.secret_for_deriving_record_keys, "has_users", &[namespace])
     }
 
+    pub(super) fn pseudonym(&self, namespace: &str, principal: &str) -> u64 {
+        let secret = &self.secret_for_deriving_record_keys;
+        let key = Key::derive_for_cluster_wide_record(secret, "pseudonym", &[namespace, principal]);
+        // The first bytes of such a key are constant.
+        key.0.last_chunk().copied().map_or(0, u64::from_be_bytes)
+    }
+
     pub(super) fn list_id_from_hash(&self, principal_hash: &[u8; 32]) -> ListId {
         ListId::derive(&self.secret_for_deriving_record_keys, principal_hash)
     }

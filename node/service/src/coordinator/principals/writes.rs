@@ -28,6 +28,11 @@ impl RequestCoordinator {
                 && (key == records.scan_progress_key || key == records.users_flag_key(namespace))
     }
 
+    /// Returns a keyed hash that distinguishes principals without revealing their names.
+    pub(crate) fn pseudonym(&self, namespace: &str, principal: &str) -> u64 {
+        self.principals_and_policies.pseudonym(namespace, principal)
+    }
+
     /// Returns a record's full state, from which a write can be computed.
     pub(in crate::coordinator) async fn load_global_record(
         &self,

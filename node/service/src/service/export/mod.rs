@@ -76,12 +76,16 @@ impl RecordExportService {
     /// Counts one partition's records in each namespace for which the client has a grant.
     ///
     /// # Errors
-    /// The request is invalid, or this node cannot scan the partition.
+    /// The request is invalid, previews a policy without the `admin` role, or this node cannot scan the partition.
     pub async fn list_namespaces(
         &self,
         permit: &RequestPermit<'_>,
         request: pb::ListNamespacesRequest,
     ) -> Result<pb::ListNamespacesResponse, Failure> {
+        if let Some(preview) = &request.policy_preview {
+            check_namespace(&preview.namespace)?;
+            permit.caller().require_role(permit.method_name(), Role::Admin, &preview.namespace)?;
+        }
         let count = self.count_records_by_namespace(request);
         let mut listed = self.service.open_response_stream_with_audit(permit, count).await?;
         listed.live_records.retain(|namespace, _| permit.caller().can_see_namespace(namespace));
@@ -164,9 +168,11 @@ impl RecordExportService {
         let _slot = self.acquire_concurrency_permit()?;
         let partition = exporter::decode_partition(&self.service, request.partition)?;
         self.service.require_local_partition(partition)?;
-        let counts =
-            self.service.count_records(partition, exporter::decode_resume_key(&request.after_key)?).await?;
+        let after = exporter::decode_resume_key(&request.after_key)?;
+        let preview = request.policy_preview.as_ref();
+        let counts = self.service.count_records(partition, after, preview).await?;
         Ok(pb::ListNamespacesResponse {
+            policy_impact: preview.map(|_| counts.policy_impact),
             live_records: counts.live_count_by_namespace.into_iter().collect(),
             ended_records: counts.expired_or_revoked_by_namespace.into_iter().collect(),
             rest_after_key: counts
