@@ -62,7 +62,10 @@ fn main() -> ExitCode {
         }
     };
     let selector = cli.cluster_selection.find_cluster_selector(&matches).map_err(CliError::Usage);
-    let outcome = selector.and_then(|selector| runtime.block_on(run_command(cli, selector, &output)));
+    let outcome = selector.and_then(|selector| {
+        let outcome = runtime.block_on(run_command(cli, selector, &output));
+        if selector.is_none() { outcome.map_err(kubernetes::explain_missing_cluster) } else { outcome }
+    });
     // Do not wait for background work: a proxy or a stream may be blocked on input that never arrives.
     runtime.shutdown_background();
     match outcome {

@@ -74,6 +74,10 @@ tls:
     enabled: false
     issuerRef: {}
 
+# Keep other nodes' keys and the operator's key out of a node's pod, by means of a controller. The image of an earlier release
+# cannot do that, so `auto` starts with a new `helm install` or a new image tag. With `helm template`, set `true`.
+isolateSecrets: auto
+
 keys:
   existingSecret: ""
 passwords:

@@ -21,6 +21,7 @@ CHART = str(ROOT / "deploy/helm/sojourn")
 TIMEOUT_S = 300
 GUIDE = "docs/deploy/kubernetes.md"
 IMAGE = "registry.example/sojourn"
+CONTROLLER = "deployment/sojourn-controller"
 SERVICE = "sojourn.eu.svc.cluster.local"
 # The address at which pods reach the sandbox itself. See start-engine.
 HOST_ADDRESS = "10.77.0.1"
@@ -92,9 +93,7 @@ class Engine:
 
     def members(self) -> list[dict[str, Any]]:
         """Returns the members that have not been removed."""
-        listed = json.loads(
-            self.kubectl("eu", "exec", "sojourn-eu-2", "-c", "sojournd", "--", "sojourn", "members", "--json")
-        )
+        listed = json.loads(self.kubectl("eu", "exec", CONTROLLER, "--", "sojourn", "members", "--json"))
         return [member for member in listed["members"] if member["state"] != "removed"]
 
     def pod_uids(self, region: str) -> set[str]:

@@ -6,7 +6,16 @@ from typing import Any
 
 import pytest
 
-from tests.engines.kubernetes.engine import GRANTS, GUIDE, HERE, HOST_ADDRESS, TIMEOUT_S, Engine, wait_on_kubernetes
+from tests.engines.kubernetes.engine import (
+    CONTROLLER,
+    GRANTS,
+    GUIDE,
+    HERE,
+    HOST_ADDRESS,
+    TIMEOUT_S,
+    Engine,
+    wait_on_kubernetes,
+)
 from tests.support import node_package, tools
 from tests.support.s3 import SEAWEEDFS, S3Server
 
@@ -161,7 +170,7 @@ def test_backups_have_retention(engine: Engine, shop: Shop, s3: S3Server) -> Non
     values = f"backup.keep=2,backup.s3.endpoint={s3.url},backup.schedule='0 0 29 2 *'"
     engine.follow(RECOVERY_GUIDE, "Back up to S3", {"backup.keep=14": values})
     first_key = engine.follow(GUIDE, "API keys")
-    engine.kubectl("eu", "exec", "sojourn-eu-0", "--", "sojourn", "api-key", "revoke", first_key.split("_")[1])
+    engine.kubectl("eu", "exec", CONTROLLER, "--", "sojourn", "api-key", "revoke", first_key.split("_")[1])
     # The last user is logged in according to one retained backup, and logged out according to the other.
     for user in ("user-2", "user-3", "user-4"):
         shop.log_out(user)

@@ -1,7 +1,8 @@
 """Adds a forwarder to a region, as the guide does."""
 
 from tests.engines.forwarding import EXAMPLE_URL, GUIDE, SandboxWebhook
-from tests.engines.kubernetes.engine import HOST_ADDRESS, IMAGE, TIMEOUT_S
+from tests.engines.kubernetes.engine import CONTROLLER, HOST_ADDRESS, IMAGE, TIMEOUT_S
+from tests.engines.kubernetes.pod_secrets import readable_secrets
 
 POD = "sojourn-forward-logouts-0"
 
@@ -27,9 +28,10 @@ def test_forwarder_delivers_logouts_and_resumes(engine, sandbox, stack, tmp_path
     webhook = stack.enter_context(SandboxWebhook(sandbox, tmp_path, HOST_ADDRESS))
     engine.follow(GUIDE, "Kubernetes", {EXAMPLE_URL: webhook.url})
     webhook.check_forwarder(
-        lambda command: sandbox.shell(f"kubectl -n eu exec sojourn-eu-0 -- sojourn {command}"), stop, start_after_a_typo
+        lambda command: sandbox.shell(f"kubectl -n eu exec {CONTROLLER} -- sojourn {command}"), stop, start_after_a_typo
     )
     create = f"kubectl -n eu exec {POD} -- sojourn session create --namespace shop --json"
     assert "NOT_GRANTED" in sandbox.shell(create, status=None)
     assert engine.secret("eu", "sojourn-forward-logouts").keys() == {"ca.crt", "tls.crt", "tls.key"}
+    assert readable_secrets(engine, "eu", POD) == {"sojourn-forward-logouts/tls.key", "logouts/secret"}
     assert engine.pod_uids("eu") == nodes

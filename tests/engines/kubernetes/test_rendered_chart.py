@@ -14,7 +14,7 @@ pytestmark = pytest.mark.scenario
 
 def write_values(engine: Engine, **values: object) -> None:
     common = {"image": {"repository": IMAGE}, "region": "eu", "http": {"enabled": True}, "grants": GRANTS}
-    (engine.sandbox.home / "values.yaml").write_text(json.dumps(common | values))
+    (engine.sandbox.home / "values.yaml").write_text(json.dumps(common | {"isolateSecrets": True} | values))
 
 
 def apply(engine: Engine) -> None:

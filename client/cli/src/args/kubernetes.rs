@@ -1,11 +1,15 @@
 //! Arguments of the `sojourn kubernetes` commands, which the Helm chart runs in its pods.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use sojourn_files::quantity::parse_duration;
+
+/// The variable with the controller's address. It is set only in pods that have no client certificate.
+pub(crate) const CONTROLLER_VARIABLE: &str = "SOJOURN_CONTROLLER";
 
 /// The subcommands of `sojourn kubernetes`.
 #[derive(Debug, Subcommand)]
@@ -18,13 +22,19 @@ account, so they work only inside a pod.")]
 pub(crate) enum KubernetesCommand {
     /// Create missing keys and passwords, and issue or renew certificates.
     Secrets(Box<SecretsArgs>),
+    /// Give each pod its own certificate, and perform its scale-in or set its grant.
+    Controller(ControllerArgs),
+    /// Copy this pod's node certificate from the controller.
+    FetchCertificate(FetchCertificateArgs),
+    /// Have the controller set the grant of this pod's forwarder.
+    RequestGrant(RequestGrantArgs),
     /// Write a pod's configuration file before its node starts.
     Configure(ConfigurePodArgs),
     /// Return the pod's node to service if a scale-in was interrupted.
     #[command(after_help = "\
 Example:
   sojourn kubernetes post-start --pod sojourn-eu-3 --volume /var/lib/sojourn")]
-    PostStart(PodArgs),
+    PostStart(HookArgs),
     /// Drain and remove the pod's node if its StatefulSet was scaled in.
     PreStop(PreStopArgs),
     /// Check that a Redis address accepts a password and serves commands.
@@ -97,6 +107,9 @@ pub(crate) struct SecretsArgs {
     /// Generate API keys, and give applications this URL of the HTTP port.
     #[arg(long, value_name = "URL")]
     pub(crate) http_url: Option<String>,
+    /// Issue a server certificate for the controller, with this DNS name.
+    #[arg(long, value_name = "HOST")]
+    pub(crate) controller_host: Option<String>,
     /// Fail instead of generating keys, because a backup will be restored.
     #[arg(long)]
     pub(crate) restoring: bool,
@@ -145,6 +158,100 @@ pub(crate) struct PodArgs {
     pub(crate) volume: PathBuf,
 }
 
+/// The options that both lifecycle hooks share.
+#[derive(Args, Debug)]
+pub(crate) struct HookArgs {
+    #[command(flatten)]
+    pub(crate) pod: PodArgs,
+    #[command(flatten)]
+    pub(crate) connection: ControllerConnectionArgs,
+}
+
+/// The options with which a pod reaches the controller.
+#[derive(Args, Debug)]
+pub(crate) struct ControllerConnectionArgs {
+    /// Address of the controller.
+    #[arg(long, env = CONTROLLER_VARIABLE, value_name = "HOST:PORT", requires = "controller_ca")]
+    pub(crate) controller: Option<String>,
+    /// CA certificate of the controller.
+    #[arg(long, env = "SOJOURN_CONTROLLER_CA", value_name = "FILE")]
+    pub(crate) controller_ca: Option<PathBuf>,
+}
+
+/// The arguments of `sojourn kubernetes controller`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  sojourn kubernetes controller sojourn --region eu --tls /run/tls --certificates /run/certificates")]
+pub(crate) struct ControllerArgs {
+    /// Name of the installation, which is also that of the nodes' service account.
+    pub(crate) name: String,
+    /// Name of this region.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) region: String,
+    /// Address to listen on.
+    #[arg(long, value_name = "ADDRESS", default_value = "0.0.0.0:7443")]
+    pub(crate) listen: SocketAddr,
+    /// Directory that contains the controller's tls.crt and tls.key.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) tls: PathBuf,
+    /// Directory that contains POD.crt, POD.key and ca.crt.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) certificates: PathBuf,
+    /// Let this pod request the watch role for its client; repeatable.
+    #[arg(long = "forwarder", value_name = "POD=CLIENT:NAMESPACE")]
+    pub(crate) forwarders: Vec<ForwarderPod>,
+}
+
+/// A forwarder's pod, its client name, and the Sojourn namespace that it watches.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ForwarderPod {
+    pub(crate) pod: String,
+    pub(crate) client: String,
+    pub(crate) namespace: String,
+}
+
+impl FromStr for ForwarderPod {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        const EXPECTED: &str = "expected POD=CLIENT:NAMESPACE";
+        let (pod, grant) = text.split_once('=').ok_or(EXPECTED)?;
+        let (client, namespace) = grant.split_once(':').ok_or(EXPECTED)?;
+        Ok(Self { pod: pod.to_owned(), client: client.to_owned(), namespace: namespace.to_owned() })
+    }
+}
+
+/// The arguments of `sojourn kubernetes fetch-certificate`.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Example:\n  sojourn kubernetes fetch-certificate /run/certificates --pod sojourn-eu-0 --every 30s"
+)]
+pub(crate) struct FetchCertificateArgs {
+    /// Directory to write POD.crt, POD.key and ca.crt to.
+    #[arg(value_name = "DIR")]
+    pub(crate) directory: PathBuf,
+    /// Name of this pod, which is also the name of its Sojourn node.
+    #[arg(long, env = "SOJOURN_POD", value_name = "NAME")]
+    pub(crate) pod: String,
+    /// Keep running, and check for a renewal at this interval.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub(crate) every: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) connection: ControllerConnectionArgs,
+}
+
+/// The arguments of `sojourn kubernetes request-grant`.
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  sojourn kubernetes request-grant --namespace shop")]
+pub(crate) struct RequestGrantArgs {
+    /// Sojourn namespace that the forwarder watches.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) namespace: String,
+    #[command(flatten)]
+    pub(crate) connection: ControllerConnectionArgs,
+}
+
 /// The arguments of `sojourn kubernetes configure`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -183,9 +290,8 @@ The node is removed, and its volume deleted, only after other nodes have confirm
 its data. If the region would have fewer nodes than the replication factor, the node keeps its
 membership and its volume.")]
 pub(crate) struct PreStopArgs {
-    /// The pod's name and data volume.
     #[command(flatten)]
-    pub(crate) pod: PodArgs,
+    pub(crate) hook: HookArgs,
     /// Time for Services to stop sending new connections to the pod.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "3s")]
     pub(crate) delay: Duration,

@@ -55,8 +55,9 @@ pub(crate) use self::import::{
 };
 pub(crate) use self::keys::{KeysCommand, RotateKeyArgs, RotatedKey};
 pub(crate) use self::kubernetes::{
-    CheckHttpArgs, CheckRedisArgs, ClientSecret, ConfigurePodArgs, KubernetesCommand, PodArgs, PreStopArgs,
-    SecretsArgs, WaitForRegionArgs,
+    CONTROLLER_VARIABLE, CheckHttpArgs, CheckRedisArgs, ClientSecret, ConfigurePodArgs, ControllerArgs,
+    ControllerConnectionArgs, FetchCertificateArgs, ForwarderPod, HookArgs, KubernetesCommand, PodArgs,
+    PreStopArgs, RequestGrantArgs, SecretsArgs, WaitForRegionArgs,
 };
 pub(crate) use self::namespace::{ExportArgs, ImportArgs, NamespaceCommand, RequestRegionAndTimeoutArgs};
 pub(crate) use self::node_change::{

@@ -31,7 +31,7 @@ pub(crate) mod redis_rule;
 pub(crate) mod region;
 pub(crate) mod session;
 mod session_format;
-mod signals;
+pub(crate) mod signals;
 pub(crate) mod status;
 pub(crate) mod up;
 mod up_table;

@@ -4,13 +4,13 @@ use sojourn_toolkit::error::CliError;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Listeners for SIGINT and SIGTERM.
-pub(super) struct ShutdownSignals {
+pub(crate) struct ShutdownSignals {
     sigint_listener: Signal,
     sigterm_listener: Signal,
 }
 
 impl ShutdownSignals {
-    pub(super) fn new() -> Result<Self, CliError> {
+    pub(crate) fn new() -> Result<Self, CliError> {
         let listen =
             |kind| signal(kind).map_err(|error| CliError::from_io_error("cannot listen for signals", error));
         Ok(Self {
@@ -19,7 +19,7 @@ impl ShutdownSignals {
         })
     }
 
-    pub(super) async fn wait_for_signal(&mut self) {
+    pub(crate) async fn wait_for_signal(&mut self) {
         tokio::select! {
             _ = self.sigint_listener.recv() => {}
             _ = self.sigterm_listener.recv() => {}

@@ -5,7 +5,7 @@ use std::path::Path;
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use http::{Method, Request, StatusCode};
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 use sojourn_toolkit::error::CliError;
 
 use super::https::{HttpsClient, HttpsError};
@@ -81,6 +81,15 @@ impl KubernetesApi {
         none_if_not_found(self.request(Method::DELETE, path, None).await).map(drop)
     }
 
+    /// Returns the user that another pod's token authenticates. Unlike a `TokenReview`, this needs no cluster-wide role.
+    pub(super) async fn describe_token(&self, token: &str) -> Result<Json, ApiError> {
+        let path = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
+        let review = json!({ "apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview" });
+        let response =
+            self.request_as(Some(token), Method::POST, path, Some(("application/json", &review))).await?;
+        Ok(response["status"]["userInfo"].clone())
+    }
+
     /// Sends a request with an optional content type and body, and returns the body of a successful response.
     async fn request(
         &self,
@@ -88,8 +97,19 @@ impl KubernetesApi {
         path: &str,
         body: Option<(&str, &Json)>,
     ) -> Result<Json, ApiError> {
+        self.request_as(None, method, path, body).await
+    }
+
+    /// Uses this pod's token, unless `token` is set.
+    async fn request_as(
+        &self,
+        token: Option<&str>,
+        method: Method,
+        path: &str,
+        body: Option<(&str, &Json)>,
+    ) -> Result<Json, ApiError> {
         let request = format!("{method} {path}");
-        let (status, body) = match self.exchange(method, path, body).await {
+        let (status, body) = match self.exchange(token, method, path, body).await {
             Ok(response) => response,
             Err(cause) => return Err(ApiError::Unreachable { request, cause }),
         };
@@ -103,12 +123,13 @@ impl KubernetesApi {
 
     async fn exchange(
         &self,
+        token: Option<&str>,
         method: Method,
         path: &str,
         body: Option<(&str, &Json)>,
     ) -> Result<(StatusCode, Bytes), HttpsError> {
         // The kubelet rotates the token, so read it for each request.
-        let token = read_service_account_file("token")?;
+        let token = token.map_or_else(|| read_service_account_file("token"), |token| Ok(token.to_owned()))?;
         let request = Request::builder()
             .method(method)
             .uri(path)
@@ -130,6 +151,6 @@ fn none_if_not_found(response: Result<Json, ApiError>) -> Result<Option<Json>, A
     }
 }
 
-fn read_service_account_file(name: &str) -> Result<String, CliError> {
+pub(super) fn read_service_account_file(name: &str) -> Result<String, CliError> {
     Ok(read_text_file(&Path::new(SERVICE_ACCOUNT_DIR).join(name))?.trim().to_owned())
 }

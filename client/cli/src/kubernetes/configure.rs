@@ -12,17 +12,14 @@ use sojourn_toolkit::output::Output;
 use toml::{Table, Value};
 
 use super::api::KubernetesApi;
+use super::certificate::ensure_certificate_exists;
 use super::read_text_file;
 use super::volume::DataVolume;
 use crate::args::{ConfigurePodArgs, PodArgs};
 
 pub(super) async fn run(args: &ConfigurePodArgs, output: &Output) -> Result<(), CliError> {
     let pod = &args.pod.pod;
-    if !args.certificates.join(format!("{pod}.crt")).exists() {
-        return Err(CliError::Other(format!(
-            "there is no certificate for {pod}: raise the chart's maxReplicas value"
-        )));
-    }
+    ensure_certificate_exists(&args.certificates, pod)?;
     let zone = match &args.kubernetes_node {
         Some(node) => fetch_node_label(node, &args.zone_label).await?,
         None => None,

@@ -52,10 +52,10 @@ impl HttpsClient {
         request: request::Builder,
         body: Bytes,
     ) -> Result<(StatusCode, Bytes), HttpsError> {
-        tokio::time::timeout(REQUEST_TIMEOUT, self.exchange(request, body)).await?
+        tokio::time::timeout(REQUEST_TIMEOUT, self.send_without_timeout(request, body)).await?
     }
 
-    async fn exchange(
+    pub(super) async fn send_without_timeout(
         &self,
         request: request::Builder,
         body: Bytes,

@@ -9,22 +9,19 @@
 
 use std::time::Duration;
 
-use sojourn_client::Client;
-use sojourn_client::cluster_types::{Member, NodeAction, NodeState};
-use sojourn_toolkit::cluster::{ClusterLocation, connect_to_region};
+use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::Output;
 
 use super::api::KubernetesApi;
-use super::removal::{PodName, RemovalDecision, decide_removal};
+use super::controller::{ControllerClient, PodRequest};
+use super::membership::{self, MembershipStep, StepOutcome, parse_pod_name};
+use super::removal::PodName;
 use super::volume::DataVolume;
-use crate::args::{PodArgs, PreStopArgs};
-use crate::nodes::{hand_over_data, submit_node_action};
+use crate::args::{HookArgs, PreStopArgs};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long to retry a step that needs the Kubernetes API, a Raft leader, or a node that is still joining.
 /// The chart's termination grace period allows for this time in addition to the drain timeout.
@@ -37,16 +34,14 @@ pub(super) async fn pre_stop(
     args: &PreStopArgs,
     output: &Output,
 ) -> Result<(), CliError> {
-    let name = &args.pod.pod;
-    let pod = PodName::parse(name)
-        .ok_or_else(|| CliError::Usage(format!("{name:?} is not the name of a StatefulSet's pod")))?;
+    let name = &args.hook.pod.pod;
+    let pod = parse_pod_name(name)?;
     tokio::time::sleep(args.delay).await;
     let scale_in = ScaleIn {
         api: KubernetesApi::from_pod_environment()?,
-        target,
+        steps: StepRunner { target, args: &args.hook, output },
         pod,
-        volume: DataVolume(&args.pod.volume),
-        output,
+        volume: DataVolume(&args.hook.pod.volume),
     };
     let drained = tokio::time::timeout(args.drain_timeout, scale_in.drain()).await.unwrap_or_else(|_| {
         Err(CliError::TimedOut(format!("the drain took more than {} s", args.drain_timeout.as_secs())))
@@ -54,14 +49,14 @@ pub(super) async fn pre_stop(
     let drained = drained.map_err(|error| {
         CliError::Other(format!("{name} is still a member of the cluster, and keeps its volume: {error}"))
     })?;
-    let Some(node) = drained else { return Ok(()) };
+    let Some(replica_id) = drained else { return Ok(()) };
 
     // Delete the claim first, because a removed node exits, which also kills this hook. Kubernetes postpones
     // the deletion until the pod has stopped.
     let claim = format!("/api/v1/namespaces/{}/persistentvolumeclaims/data-{name}", scale_in.api.namespace);
     let delete_and_remove = async || {
         scale_in.api.delete(&claim).await?;
-        submit_action(target, node.replica_id, NodeAction::Remove).await
+        scale_in.steps.run(MembershipStep::Remove { replica_id }).await
     };
     retry(delete_and_remove).await.map_err(|error| {
         CliError::Other(format!(
@@ -76,16 +71,15 @@ pub(super) async fn pre_stop(
 /// The inputs of the drain that precedes a removal.
 struct ScaleIn<'a> {
     api: KubernetesApi,
-    target: &'a ClusterLocation,
+    steps: StepRunner<'a>,
     pod: PodName<'a>,
     volume: DataVolume<'a>,
-    output: &'a Output,
 }
 
 impl ScaleIn<'_> {
-    /// Returns the pod's member once it has handed over its data, or `None` if the pod is not being scaled
+    /// Returns the node's replica ID once it has handed over its data, or `None` if the pod is not being scaled
     /// in, or no longer is.
-    async fn drain(&self) -> Result<Option<Member>, CliError> {
+    async fn drain(&self) -> Result<Option<u32>, CliError> {
         // This request is not retried, so that ordinary stops stay fast when the API is down, or when
         // `helm uninstall` has deleted the service account.
         let mut desired = self.fetch_scale_in_target().await?;
@@ -99,23 +93,15 @@ impl ScaleIn<'_> {
         Ok(None)
     }
 
-    async fn drain_for(&self, replicas: u64) -> Result<Member, CliError> {
-        // The outer error is retried, and the inner one is final.
-        retry(async || {
-            let client = connect(self.target).await?;
-            let members = client.members().await?.members;
-            let replication_factor = client.layout().await?.replicas_per_region;
-            match decide_removal(self.pod, replicas, &members, replication_factor) {
-                RemovalDecision::Keep(reason) => Ok(Err(CliError::Other(reason))),
-                RemovalDecision::Wait(reason) => Err(CliError::Other(reason)),
-                RemovalDecision::Remove(node) => {
-                    self.volume.record_scale_in(node.replica_id)?;
-                    hand_over_data(&client, node, self.output).await?;
-                    Ok(Ok(node.clone()))
-                }
+    async fn drain_for(&self, replicas: u64) -> Result<u32, CliError> {
+        retry(async || match self.steps.run(MembershipStep::Decide { replicas }).await? {
+            StepOutcome::Done { replica_id } => {
+                self.volume.record_scale_in(replica_id)?;
+                self.steps.run(MembershipStep::HandOver { replica_id }).await
             }
+            rejected @ StepOutcome::Rejected { .. } => Ok(rejected),
         })
-        .await?
+        .await
     }
 
     async fn fetch_scale_in_target(&self) -> Result<Option<u64>, CliError> {
@@ -140,42 +126,42 @@ impl ScaleIn<'_> {
 /// before the node starts, because the Raft majority may need the node's vote.
 pub(super) async fn post_start(
     target: &ClusterLocation,
-    args: &PodArgs,
+    args: &HookArgs,
     output: &Output,
 ) -> Result<(), CliError> {
-    let volume = DataVolume(&args.volume);
+    let volume = DataVolume(&args.pod.volume);
     let Some(replica_id) = volume.unfinished_scale_in()? else { return Ok(()) };
-    retry(async || submit_action(target, replica_id, NodeAction::Return).await).await?;
-    output.print_line(format!("canceled the unfinished scale-in of {}", args.pod));
+    let steps = StepRunner { target, args, output };
+    retry(async || steps.run(MembershipStep::Return { replica_id }).await).await?;
+    output.print_line(format!("canceled the unfinished scale-in of {}", args.pod.pod));
     volume.clear_scale_in()
 }
 
-async fn connect(target: &ClusterLocation) -> Result<Client, CliError> {
-    connect_to_region(&target.load_cluster_state().await?, None, REQUEST_TIMEOUT).await
+/// Runs steps at the controller if there is one, and otherwise with the pod's own client certificate.
+struct StepRunner<'a> {
+    target: &'a ClusterLocation,
+    args: &'a HookArgs,
+    output: &'a Output,
 }
 
-/// Submits a membership change for the node with this replica ID, unless the node has been removed.
-async fn submit_action(
-    target: &ClusterLocation,
-    replica_id: u32,
-    action: NodeAction,
-) -> Result<(), CliError> {
-    let client = connect(target).await?;
-    let members = client.members().await?.members;
-    match members.iter().find(|member| member.replica_id == replica_id) {
-        Some(node) if node.state() == NodeState::Removed => Ok(()),
-        Some(node) => submit_node_action(&client, node, action).await,
-        None => Err(CliError::Other(format!("the cluster has no replica {replica_id}"))),
+impl StepRunner<'_> {
+    async fn run(&self, step: MembershipStep) -> Result<StepOutcome, CliError> {
+        match ControllerClient::from_args(&self.args.connection) {
+            Some(controller) => controller.send(&PodRequest::Membership(step)).await,
+            None => membership::perform(self.target, &self.args.pod.pod, step, self.output).await,
+        }
     }
 }
 
-/// Repeats `step` until it succeeds. Returns its last error after `RETRY_TIMEOUT`.
-async fn retry<T>(step: impl AsyncFn() -> Result<T, CliError>) -> Result<T, CliError> {
+/// Repeats `step` until it has an outcome, and returns the node's replica ID. Returns the last error after `RETRY_TIMEOUT`.
+async fn retry(step: impl AsyncFn() -> Result<StepOutcome, CliError>) -> Result<u32, CliError> {
     let started_at = host::now();
     loop {
         match step().await {
+            Ok(StepOutcome::Done { replica_id }) => return Ok(replica_id),
+            Ok(StepOutcome::Rejected { reason }) => return Err(CliError::Other(reason)),
             Err(_) if started_at.elapsed() < RETRY_TIMEOUT => tokio::time::sleep(POLL_INTERVAL).await,
-            outcome => return outcome,
+            Err(error) => return Err(error),
         }
     }
 }

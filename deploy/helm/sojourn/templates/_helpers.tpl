@@ -116,9 +116,13 @@ tolerations: {{ toJson . }}
 {{- end }}
 {{- end }}
 
+{{- define "sojourn.imageTag" -}}
+{{ include "sojourn.text" .Values.image.tag | default .Chart.AppVersion }}
+{{- end }}
+
 {{/* The container fields that all of the chart's containers share. */}}
 {{- define "sojourn.containerDefaults" -}}
-image: {{ printf "%s:%s" .Values.image.repository (include "sojourn.text" .Values.image.tag | default .Chart.AppVersion) | quote }}
+image: {{ printf "%s:%s" .Values.image.repository (include "sojourn.imageTag" .) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:

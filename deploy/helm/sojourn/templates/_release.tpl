@@ -5,6 +5,7 @@ What Kubernetes knows about the release, as JSON:
   isNew       The nodes have not been deployed. Unlike .Release.IsInstall, this includes the retry of a failed install.
               A rendered chart is never new, because it may be applied to a running region.
   createdAt, hasHttp, minority   The state of the deployed ConfigMap.
+  tagWithoutController           The last image tag that the nodes ran without a controller, and which may lack one.
 
 The result is cached in the root context, because each lookup is a request.
 */}}
@@ -12,9 +13,15 @@ The result is cached in the root context, because each lookup is a request.
 {{- if not (hasKey . "sojournRelease") }}
 {{- $current := lookup "v1" "ConfigMap" .Release.Namespace (include "sojourn.name" .) }}
 {{- $isRendered := not (or $current (lookup "v1" "ConfigMap" .Release.Namespace "")) }}
+{{- $nodes := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "sojourn.statefulSet" .) }}
+{{- $deployedTag := "" }}
+{{- range dig "spec" "template" "spec" "containers" list $nodes }}
+{{- if eq .name "sojournd" }}{{ $deployedTag = regexReplaceAll "^(.*/)?[^:/]*:" .image "" }}{{ end }}
+{{- end }}
 {{- $_ := set . "sojournRelease" (dict
   "isRendered" $isRendered
-  "isNew" (not (or $isRendered $current (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "sojourn.statefulSet" .))))
+  "isNew" (not (or $isRendered $current $nodes))
+  "tagWithoutController" (dig "metadata" "annotations" "sojourn/tag-without-controller" $deployedTag $nodes)
   "createdAt" (dig "metadata" "creationTimestamp" "" $current)
   "hasHttp" (eq (dig "metadata" "annotations" "sojourn/http" "" $current) "true")
   "minority" (dig "data" "settings.json" "{}" $current | fromJson | dig "replication" "minority" "")

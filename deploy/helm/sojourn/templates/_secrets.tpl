@@ -59,6 +59,10 @@ template:
           {{- if include "sojourn.generatesApiKeys" . }}
           - --http-url=https://{{ include "sojourn.httpAddress" . }}
           {{- end }}
+          {{- if include "sojourn.hasController" . }}
+          {{- /* The image of an earlier release rejects this flag, which stops an upgrade before any pod changes. */}}
+          - --controller-host={{ include "sojourn.controllerHost" . }}
+          {{- end }}
           {{- if (.Values.restore).id }}
           - --restoring
           {{- end }}
@@ -96,7 +100,7 @@ passwords: {{ quote .Values.passwords.existingSecret }}
 {{- $hook := last . }}
 {{- $name := include "sojourn.name" $root }}
 {{- $own := list }}
-{{- range list "ca" "keys" "passwords" "api-keys" "nodes" "operator" "backup" }}
+{{- range list "ca" "keys" "passwords" "api-keys" "nodes" "operator" "backup" "controller" }}
 {{- $own = append $own (print $name "-" .) }}
 {{- end }}
 {{- range $root.Values.otherRegions }}

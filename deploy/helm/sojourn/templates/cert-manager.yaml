@@ -13,6 +13,9 @@
 {{- range list "operator" "backup" }}
 {{- $certificates = append $certificates (dict "secret" (print $name "-" .) "identity" (print "client/" .)) }}
 {{- end }}
+{{- if include "sojourn.hasController" . }}
+{{- $certificates = append $certificates (dict "secret" (print $name "-controller") "hosts" (list (include "sojourn.controllerHost" .))) }}
+{{- end }}
 {{- range (include "sojourn.clients" . | fromYaml).clients }}
 {{- $certificates = append $certificates (dict "secret" (print .secretName "-tls") "identity" (print "client/" .name) "namespace" .namespace) }}
 {{- end }}
@@ -34,8 +37,10 @@ spec:
   duration: {{ mul $.Values.tls.days 24 }}h
   renewBefore: {{ mul $.Values.tls.days 12 }}h
   privateKey: {algorithm: ECDSA, rotationPolicy: Always}
-  uris: ["sojourn://{{ $.Values.clusterId }}/{{ .identity }}"]
-  usages: [digital signature, client auth{{ if .hosts }}, server auth{{ end }}]
+  {{- with .identity }}
+  uris: ["sojourn://{{ $.Values.clusterId }}/{{ . }}"]
+  {{- end }}
+  usages: [digital signature{{ if .identity }}, client auth{{ end }}{{ if .hosts }}, server auth{{ end }}]
   {{- $dnsNames := list }}
   {{- $addresses := list }}
   {{- range .hosts }}

@@ -36,6 +36,8 @@ on a pod's annotations, and a volume can be tied to a machine or a service accou
       volumes:
         - name: data
           emptyDir: {}
+        - name: certificates
+          {{- include "sojourn.nodeCertificates" (list . 1) | nindent 10 }}
         - name: settings
           configMap: {name: {{ include "sojourn.name" . }}-setup}
         {{- include "sojourn.nodeVolumes" . | nindent 8 }}

@@ -1,3 +1,4 @@
+{{- $hasController := include "sojourn.hasController" . }}
 {{- range $name, $forwarder := include "sojourn.forwarders" . | fromJson }}
 {{- $labels := set (include "sojourn.forwarderSelectorLabels" $ | fromYaml) "sojourn/forwarder" $name }}
 {{- $files := include "sojourn.forwarderFiles" . | fromYaml }}
@@ -24,17 +25,25 @@ spec:
       {{- include "sojourn.podDefaults" $ | nindent 6 }}
       automountServiceAccountToken: false
       initContainers:
-        # Without a grants file, a client has full access until its grants are set. Only this container mounts the
-        # operator's certificate.
+        # Without a grants file, a client has full access until its grants are set.
         - name: grant
           {{- include "sojourn.containerDefaults" $ | nindent 10 }}
           resources: {{ toJson $.Values.jobResources }}
+          {{- if $hasController }}
+          command: [/usr/bin/sojourn, kubernetes, request-grant, "--namespace={{ .namespace }}"]
+          env:
+            {{- include "sojourn.controllerEnvironment" $ | nindent 12 }}
+          volumeMounts:
+            - {name: client, mountPath: /run/client, readOnly: true}
+            - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+          {{- else }}
           command: [/usr/bin/sojourn, access, set, {{ quote .client }}]
           args: ["--grant=watch:{{ .namespace }}", --region={{ $.Values.region }}]
           env:
             {{- include "sojourn.cliEnvironment" $ | nindent 12 }}
           volumeMounts:
             - {name: operator, mountPath: /run/client, readOnly: true}
+          {{- end }}
       containers:
         - name: forward
           {{- include "sojourn.containerDefaults" $ | nindent 10 }}
@@ -78,8 +87,15 @@ spec:
             - {name: {{ $flag }}, mountPath: /run/{{ $flag }}, readOnly: true}
             {{- end }}
       volumes:
+        {{- if $hasController }}
+        - name: token
+          projected:
+            sources:
+              - serviceAccountToken: {path: token, expirationSeconds: 600}
+        {{- else }}
         - name: operator
           secret: {secretName: {{ include "sojourn.name" $ }}-operator}
+        {{- end }}
         - name: client
           secret: {secretName: {{ .fullname }}}
         {{- range $flag, $file := $files }}

@@ -1,10 +1,17 @@
 {{- $name := include "sojourn.name" . }}
 {{- $scheme := include "sojourn.operationsScheme" . | upper }}
+{{- $hasController := include "sojourn.hasController" . }}
 {{- $statefulSet := include "sojourn.statefulSet" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "sojourn.metadata" (list . $statefulSet) | nindent 2 }}
+  {{- if $hasController }}
+  annotations:
+    {{- /* Once a tag has run with the controller, `auto` must keep it. */}}
+    {{- $tag := (include "sojourn.release" . | fromJson).tagWithoutController }}
+    sojourn/tag-without-controller: {{ eq $tag (include "sojourn.imageTag" .) | ternary "" $tag | quote }}
+  {{- end }}
 spec:
   serviceName: {{ $name }}-nodes
   {{- if not .Values.autoscaling.enabled }}
@@ -51,6 +58,10 @@ spec:
               {{- include "sojourn.nodeSelectorLabels" $ | nindent 14 }}
         {{- end }}
       initContainers:
+        {{- if $hasController }}
+        - name: fetch-certificate
+          {{- include "sojourn.certificateContainer" . | nindent 10 }}
+        {{- end }}
         - name: configure
           {{- include "sojourn.configureContainer" . | nindent 10 }}
           args:
@@ -77,7 +88,7 @@ spec:
                 fieldRef: {fieldPath: metadata.name}
             # Through this directory, `sojournd --recover-majority` reaches the running node.
             - {name: SOJOURND_RECOVERY_DIR, value: /run/sojourn-recovery}
-            {{- include "sojourn.cliEnvironment" . | nindent 12 }}
+            {{- include (ternary "sojourn.cliEnvironment" "sojourn.controllerEnvironment" (not $hasController)) . | nindent 12 }}
           ports:
             - {name: grpc, containerPort: 7001}
             - {name: redis, containerPort: 6379}
@@ -117,7 +128,18 @@ spec:
           volumeMounts:
             - {name: sojourn-recovery, mountPath: /run/sojourn-recovery}
             {{- include "sojourn.nodeVolumeMounts" . | nindent 12 }}
+        {{- if $hasController }}
+        - name: renew-certificate
+          {{- include "sojourn.certificateContainer" . | nindent 10 }}
+          args: [--every=30s]
+        {{- end }}
       volumes:
+        - name: certificates
+          {{- if $hasController }}
+          emptyDir: {medium: Memory, sizeLimit: 1Mi}
+          {{- else }}
+          {{- include "sojourn.nodeCertificates" (list . .Values.maxReplicas) | nindent 10 }}
+          {{- end }}
         - name: sojourn-recovery
           emptyDir: {medium: Memory, sizeLimit: 1Mi}
         - name: settings

@@ -8,7 +8,8 @@ use std::fmt::Display;
 use std::net::IpAddr;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyPair, KeyUsagePurpose,
 };
 use rustls::pki_types::CertificateDer;
 use sojourn_files::pem;
@@ -53,9 +54,21 @@ impl Credential {
 
 /// The owner of a certificate.
 pub(super) enum Subject<'a> {
-    Node { region: &'a str, name: &'a str, hosts: &'a [String] },
-    Client { name: &'a str },
-    RegionCa { region: &'a str },
+    Node {
+        region: &'a str,
+        name: &'a str,
+        hosts: &'a [String],
+    },
+    Client {
+        name: &'a str,
+    },
+    RegionCa {
+        region: &'a str,
+    },
+    /// It has no Sojourn identity, so nodes accept it neither as a peer nor as a client.
+    Server {
+        host: &'a str,
+    },
 }
 
 /// Generates the root CA of a cluster, as the entries of its Secret.
@@ -178,6 +191,7 @@ impl Authority {
             }
             Subject::Client { name } => BTreeSet::from([format!("sojourn://{cluster_id}/client/{name}")]),
             Subject::RegionCa { .. } => BTreeSet::new(),
+            Subject::Server { host } => BTreeSet::from([(*host).to_owned()]),
         }
     }
 
@@ -194,6 +208,7 @@ impl Authority {
             }
             Subject::Client { name } => signer.issue_client_cert(&self.cluster_id, name, validity)?,
             Subject::RegionCa { region } => return self.issue_region_ca(region, validity),
+            Subject::Server { host } => return self.issue_server(host, validity),
         };
         Ok(Credential {
             chain: [issued.cert_pem(), &self.intermediates].concat(),
@@ -208,9 +223,22 @@ impl Authority {
                  list {region} in the region that has the root CA"
             )));
         }
+        self.sign(ca_params(&format!("Sojourn CA of {}/{region}", self.cluster_id), 0, validity))
+    }
+
+    fn issue_server(&self, host: &str, validity: ValidityPeriod) -> Result<Credential, CliError> {
+        let mut params = CertificateParams::new([host.to_owned()]).map_err(generation_error)?;
+        params.distinguished_name = DistinguishedName::new();
+        params.distinguished_name.push(DnType::CommonName, "Sojourn controller");
+        params.not_before = validity.not_before;
+        params.not_after = validity.not_after;
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        self.sign(params)
+    }
+
+    fn sign(&self, mut params: CertificateParams) -> Result<Credential, CliError> {
         let issuer =
             Issuer::from_ca_cert_der(&self.certificate, self.key_pair()?).map_err(generation_error)?;
-        let mut params = ca_params(&format!("Sojourn CA of {}/{region}", self.cluster_id), 0, validity);
         params.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate().map_err(generation_error)?;
         let certificate = params.signed_by(&key, &issuer).map_err(generation_error)?;
@@ -248,5 +276,5 @@ fn ca_params(common_name: &str, path_length: u8, validity: ValidityPeriod) -> Ce
 }
 
 fn generation_error(error: rcgen::Error) -> CliError {
-    CliError::Other(format!("cannot generate a CA certificate: {error}"))
+    CliError::Other(format!("cannot generate a certificate: {error}"))
 }

@@ -71,6 +71,7 @@ impl Installation<'_> {
         ids.extend(given.into_iter().flatten().map(|name| self.local_id(name)));
         ids.extend(args.other_regions.iter().map(|region| self.join_id(region)));
         ids.extend(args.http_url.is_some().then(|| self.generated_id("api-keys")));
+        ids.extend(args.controller_host.is_some().then(|| self.generated_id("controller")));
         ids.extend(args.clients.iter().chain(&args.certificates).map(client_id));
         ids
     }
@@ -86,6 +87,11 @@ impl Installation<'_> {
             for name in BUILT_IN_CLIENTS {
                 let id = self.generated_id(name);
                 let entries = self.certificate_entries(authority, &id, &Subject::Client { name })?;
+                self.update(&mut plan, id, entries)?;
+            }
+            if let Some(host) = &self.args.controller_host {
+                let id = self.generated_id("controller");
+                let entries = self.certificate_entries(authority, &id, &Subject::Server { host })?;
                 self.update(&mut plan, id, entries)?;
             }
             for client in &self.args.certificates {
@@ -136,8 +142,10 @@ impl Installation<'_> {
             return Ok(keys);
         };
         all_keys().try_for_each(|key| required_entry(&id, &existing.entries, key).map(drop))?;
-        let cluster_key = |keys: &Entries| keys.get("cluster.key").map(|key| key.trim().to_ascii_lowercase());
-        if !joined_keys.is_empty() && cluster_key(&joined_keys) != cluster_key(&existing.entries) {
+        if let (Some(joined), Some(own)) =
+            (unrotated_cluster_key(&joined_keys), unrotated_cluster_key(&existing.entries))
+            && joined != own
+        {
             return Err(CliError::Other(format!(
                 "Secret {id} and the join Secret have different cluster keys, so they belong to different \
                  clusters"
@@ -225,8 +233,8 @@ impl Installation<'_> {
         Ok(authority)
     }
 
-    /// Plans one Secret with the certificates of all pods, because a StatefulSet's pods share their volumes'
-    /// definitions. It includes pods that do not exist yet, so that scaling out needs no other step.
+    /// Plans one Secret with the certificates of all pods, which the controller hands out.
+    /// It includes pods that do not exist yet, so that scaling out needs no other step.
     fn plan_nodes(&self, plan: &mut Plan, authority: &Authority) -> Result<(), CliError> {
         let args = self.args;
         let id = self.generated_id("nodes");
@@ -395,6 +403,12 @@ impl Installation<'_> {
 
 fn client_id(client: &ClientSecret) -> SecretId {
     SecretId { namespace: client.namespace.clone(), name: client.secret.clone() }
+}
+
+/// Returns `None` for the keyring that a rotation leaves, which an earlier copy of the join Secret does not match.
+fn unrotated_cluster_key(keys: &Entries) -> Option<String> {
+    let key = keys.get("cluster.key")?.trim();
+    (!key.contains('\n')).then(|| key.to_ascii_lowercase())
 }
 
 /// Returns the keys that other regions need, including ID keys that were added for a rotation.

@@ -187,6 +187,22 @@ fn a_region_of_another_cluster_cannot_join() {
 }
 
 #[test]
+fn rotated_cluster_key_is_kept_although_the_join_secret_predates_it() {
+    let mut kubernetes = Kubernetes::with_first_region();
+    kubernetes.copy_join_secret();
+    kubernetes.run("us", US).unwrap();
+    let keyring = "[[key]]\nsecret = \"00\"\n";
+    kubernetes
+        .secrets
+        .get_mut(&id("us/s-keys"))
+        .unwrap()
+        .entries
+        .insert("cluster.key".to_owned(), keyring.to_owned());
+    assert_eq!(kubernetes.run("us", US), Ok(Vec::new()));
+    assert_eq!(kubernetes.entry("us/s-keys", "cluster.key"), keyring);
+}
+
+#[test]
 fn renewed_cas_stay_compatible_with_the_old_root_certificate() {
     let mut kubernetes = Kubernetes::with_first_region();
     kubernetes.copy_join_secret();

@@ -50,5 +50,5 @@ spec:
     - name: client
       secret: {secretName: {{ $name }}-operator}
     - name: passwords
-      secret: {secretName: {{ include "sojourn.passwordsSecret" . | quote }}}
+      secret: {secretName: {{ include "sojourn.passwordsSecret" . | quote }}, items: [{key: redis-password, path: redis-password}]}
 {{- end }}
