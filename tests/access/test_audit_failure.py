@@ -156,7 +156,7 @@ def test_access_can_be_narrowed_and_revoked_but_not_widened(cluster, fail_all_lo
     cluster.cli("access", "revoke", "app")
     cluster.cli("api-key", "revoke", key_id(key))
     assert outcome(cluster.nodes[0], key) == "BAD_API_KEY"
-    cluster.cli("certificate", "revoke", "--client", "app", "--yes")
+    cluster.cli("certificate", "revoke", "--client", "app")
 
 
 def test_gap_is_logged_although_the_node_was_killed(cluster):
