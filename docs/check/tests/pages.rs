@@ -210,13 +210,13 @@ fn check_cargo_targets_exist(words: &[String], location: &str) {
     }
 }
 
-/// Appends the contents of all Rust files under `dir` to `source_text`, recursively.
-fn collect_rust_sources(dir: &Path, source_text: &mut String) {
+/// Appends the contents of all Rust and Python files under `dir` to `source_text`, recursively.
+fn collect_sources(dir: &Path, source_text: &mut String) {
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            collect_rust_sources(&path, source_text);
-        } else if path.extension().is_some_and(|it| it == "rs") {
+            collect_sources(&path, source_text);
+        } else if path.extension().is_some_and(|it| it == "rs" || it == "py") {
             source_text.push_str(&std::fs::read_to_string(path).unwrap());
         }
     }
@@ -225,11 +225,8 @@ fn collect_rust_sources(dir: &Path, source_text: &mut String) {
 #[test]
 fn tests_cited_in_security_controls_exist() {
     let mut source_text = String::new();
-    for folder in ["node", "client"] {
-        collect_rust_sources(
-            &Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(folder),
-            &mut source_text,
-        );
+    for folder in ["node", "client", "tests"] {
+        collect_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(folder), &mut source_text);
     }
     let page = Page::read("docs/security/controls.md").unwrap();
     let headings = [
@@ -244,7 +241,7 @@ fn tests_cited_in_security_controls_exist() {
     let tests = rows.iter().flat_map(|row| row[2].split_whitespace()).filter(|test| *test != "–");
     for test in tests.map(|test| test.trim_matches('`')) {
         assert!(
-            source_text.contains(&format!("fn {test}(")),
+            ["fn", "def"].iter().any(|keyword| source_text.contains(&format!("{keyword} {test}("))),
             "{}: the test {test} does not exist",
             page.path
         );
@@ -256,7 +253,7 @@ fn tests_cited_in_security_controls_exist() {
 fn pages_named_in_source_exist() {
     let mut source_text = String::new();
     for directory in ["node", "client", "sim-tests"] {
-        collect_rust_sources(
+        collect_sources(
             &Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(directory),
             &mut source_text,
         );
