@@ -6,7 +6,7 @@ import secrets
 import shutil
 from dataclasses import dataclass
 
-from tests.adoption.api import REVOKED, Api, new_id
+from tests.adoption.api import REVOKED, Api, login, new_id
 from tests.keys.key_files import configure, is_active, loaded_keys, mint, new_key
 from tests.support.cluster import Cluster
 from tests.support.polling import wait_until
@@ -14,7 +14,7 @@ from tests.support.processes import run_combined
 from tests.support.protos import DIRECTORY
 
 CONFIG = "api.adopted_ids_allowed = true\nmembership.partition_count = 8\n"
-SESSION = json.dumps({"cookie": {"originalMaxAge": 3_600_000}, "passport": {"user": "ada"}}).encode()
+SESSION = b'{"cookie":{"originalMaxAge":3600000},"passport":{"user":"ada"}}'
 
 
 @dataclass
@@ -102,7 +102,7 @@ def test_changing_the_id_key_loses_no_session_and_no_logout(binaries, tmp_path, 
     with eu.connect() as redis:
         assert [redis("SET", "deleted", "old"), redis("DEL", "deleted")] == ["OK", 1]
     reused = new_id()
-    Api(cluster, eu).adopt(reused, "bob")
+    Api(cluster, eu).call("Create", adoptedSessionId=reused, changes=login("bob"))
     # The backup brings the index key, although no file has the old ID key.
     cluster.cli("namespace", "key", "-o", tmp_path / "backup.key")
     cluster.cli("backup", tmp_path / "backups", "--key-file", tmp_path / "backup.key")
@@ -117,7 +117,7 @@ def test_changing_the_id_key_loses_no_session_and_no_logout(binaries, tmp_path, 
     with eu.connect() as redis:
         assert redis("SET", "deleted", "new") == "OK"
         assert redis("SET", ended[0].key, SESSION, "EX", 3600) == "OK"
-    api.adopt(reused, "eve", card="eve")
+    api.call("Create", adoptedSessionId=reused, changes=login("eve", card="eve"))
     api.adopt(ended[0].session_id, "ada")
     cluster.cli("restore", tmp_path / "backups", "--key-file", tmp_path / "backup.key")
     assert [len(keys["index"]) for keys in loaded_keys(cluster).values()] == [2, 2]

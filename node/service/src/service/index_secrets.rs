@@ -13,6 +13,8 @@ use bytes::Bytes;
 use sojourn_model::internal::versions::NEVER_RULE_CODE;
 use sojourn_model::session::{DecodeLimits, Key, RedisKeyGeneration, SessionView};
 
+use crate::coordinator::is_reason_of_indirect_logout;
+
 /// A shared handle to the secrets with which [`Key::derive`] hashes session IDs.
 #[derive(Clone)]
 pub(super) struct IndexSecrets(Arc<ArcSwap<SecretList>>);
@@ -63,33 +65,47 @@ impl SecretList {
     }
 }
 
-/// A restore can duplicate an ID that this cluster has used in the meantime. As under a single secret, the cluster's own
-/// session stays, unless the backup has a final logout.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Provenance {
-    Restored,
-    Own,
-    RestoredLogout,
-}
-
-impl Provenance {
-    fn of(view: &SessionView<'_>) -> Self {
-        let is_final = view.redis_key_generation() == RedisKeyGeneration::NONE
-            || view.redis_after_delete_rule_code() == NEVER_RULE_CODE;
-        if !view.created().origin.is_from_another_cluster() {
-            Self::Own
-        } else if is_final && view.revocation().is_some_and(|it| it.stamp.origin.is_from_another_cluster()) {
-            Self::RestoredLogout
-        } else {
-            Self::Restored
-        }
+/// Sorts the records of one ID, so that the first one is the session. Empty and corrupt ones keep their order at the end.
+pub(super) fn sort_duplicates<T>(
+    records: &mut [(T, Bytes)],
+    key_of: impl Fn(&T) -> Key,
+    limits: &DecodeLimits,
+) {
+    let precedence = |(target, record): &(T, Bytes)| {
+        SessionView::open(record, limits).ok().map(|view| Precedence::of(key_of(target), &view))
+    };
+    records.sort_by_key(|record| Reverse(precedence(record)));
+    let Some(Ok(chosen)) = records.first().map(|(_, record)| SessionView::open(record, limits)) else {
+        return;
+    };
+    let ends_chosen = |(_, record): &(T, Bytes)| {
+        SessionView::open(record, limits).is_ok_and(|restored| is_ended_by_restored(&chosen, &restored))
+    };
+    if let Some(index) = records.iter().position(ends_chosen) {
+        records.swap(0, index);
     }
 }
 
-/// Orders the duplicates of one ID like a merge would order their states. The highest one is the session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Precedence {
-    provenance: Provenance,
+/// As under a single secret, a backup's logout ends the cluster's own session, unless that is a reusable Redis key.
+fn is_ended_by_restored(own: &SessionView<'_>, restored: &SessionView<'_>) -> bool {
+    let is_final = own.redis_key_generation() == RedisKeyGeneration::NONE
+        || own.redis_after_delete_rule_code() == NEVER_RULE_CODE;
+    // A later logout of the restored session's user says nothing about the user of the cluster's own.
+    let covers_id = restored
+        .revocation()
+        .is_some_and(|it| it.stamp.hlc <= own.created().hlc || !is_reason_of_indirect_logout(&it.reason));
+    is_own(own) && !is_own(restored) && is_final && covers_id
+}
+
+fn is_own(view: &SessionView<'_>) -> bool {
+    !view.created().origin.is_from_another_cluster()
+}
+
+/// Orders the duplicates of one ID like a merge would order their states.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Precedence {
+    /// A restore does not replace a session that this cluster has created under the same ID.
+    is_own: bool,
     /// A Redis delete raises it above every write that has not seen the delete.
     generation: RedisKeyGeneration,
     is_revoked: bool,
@@ -100,16 +116,14 @@ pub(super) struct Precedence {
 }
 
 impl Precedence {
-    /// Returns `None`, which is the lowest, for an empty or corrupt record.
-    pub(super) fn of(key: Key, record: &Bytes, limits: &DecodeLimits) -> Option<Self> {
-        let view = SessionView::open(record, limits).ok()?;
-        Some(Self {
-            provenance: Provenance::of(&view),
+    fn of(key: Key, view: &SessionView<'_>) -> Self {
+        Self {
+            is_own: is_own(view),
             generation: view.redis_key_generation(),
             is_revoked: view.revocation().is_some(),
             is_rotated: !view.rotations().is_empty(),
             last_seen_ms: view.last_seen_ms(),
             key: Reverse(key),
-        })
+        }
     }
 }

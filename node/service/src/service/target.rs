@@ -9,7 +9,7 @@ use sojourn_model::step::SessionCommandError;
 use sojourn_storage::engine::EngineError;
 
 use super::ids::{self, ParsedSessionId};
-use super::index_secrets::Precedence;
+use super::index_secrets::sort_duplicates;
 use super::{RequestPermit, SessionRequestService};
 use crate::coordinator::{RequestedSession, check_namespace};
 
@@ -44,11 +44,12 @@ impl SessionRequestService {
             return Ok(current);
         }
         let targets = secrets.iter().map(|secret| self.hash_session_id_with_secret(secret, namespace, id));
-        let in_memory = targets.filter_map(|target| {
-            let record = self.coordinator.engine.try_read_record_from_cache(target.key)??;
-            Some((self.precedence(target, &record), target))
-        });
-        Ok(in_memory.max_by_key(|(precedence, _)| *precedence).map_or(current, |(_, target)| target))
+        let read = |target: RequestedSession| {
+            Some((target, self.coordinator.engine.try_read_record_from_cache(target.key)??))
+        };
+        let mut in_memory: Vec<_> = targets.filter_map(read).collect();
+        sort_duplicates(&mut in_memory, |target| target.key, &self.coordinator.decode_limits);
+        Ok(in_memory.first().map_or(current, |(target, _)| *target))
     }
 
     /// Maps a session ID to its key and partition if the request can be served on this node without waiting.
@@ -150,12 +151,8 @@ impl SessionRequestService {
                 Err(error) => return Err(error.into()),
             }
         }
-        candidates.stored.sort_by_key(|(target, record)| std::cmp::Reverse(self.precedence(*target, record)));
+        sort_duplicates(&mut candidates.stored, |target| target.key, &self.coordinator.decode_limits);
         Ok(candidates)
-    }
-
-    fn precedence(&self, target: RequestedSession, record: &Bytes) -> Option<Precedence> {
-        Precedence::of(target.key, record, &self.coordinator.decode_limits)
     }
 
     fn hash_session_id_with_each_secret(

@@ -1,6 +1,5 @@
 //! Finds the record of a Redis key in a cluster that has several index secrets. See `service::index_secrets`.
 
-use std::cmp::Reverse;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,7 +8,7 @@ use sojourn_model::session::Key;
 
 use super::{RedisKeyService, name};
 use crate::coordinator::{Deadline, RequestPriority};
-use crate::service::index_secrets::Precedence;
+use crate::service::index_secrets::sort_duplicates;
 
 impl RedisKeyService {
     /// Unstable. Returns the keys under which the Redis key `name` may be stored, starting with [`Self::record_key`].
@@ -40,10 +39,8 @@ impl RedisKeyService {
                 self.read_record(namespace, key, false, RequestPriority::Normal, deadline).await?,
             ));
         }
-        // The sort is stable, so a key without any record gets the current secret.
-        records.sort_by_key(|(key, record)| {
-            Reverse(Precedence::of(*key, record, &self.coordinator.decode_limits))
-        });
+        // A key without any record gets the current secret, which is first.
+        sort_duplicates(&mut records, |key| *key, &self.coordinator.decode_limits);
         let (chosen, others) = records.split_first().ok_or_else(Failure::not_found)?;
         let duplicates: Vec<_> =
             others.iter().filter(|it| !it.1.is_empty()).map(|it| (it.0, &it.1)).collect();
