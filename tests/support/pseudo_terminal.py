@@ -19,9 +19,10 @@ class PseudoTerminal(ExitStack):
         self.screen = ""
         self.master, slave = pty.openpty()
         self.callback(os.close, self.master)
-        streams = {"stdin": slave, "stdout": slave, "stderr": slave}
         try:
-            self.process = self.enter_context(running("setsid", "--ctty", "--wait", *command, env=env, **streams))
+            self.process = self.enter_context(
+                running("setsid", "--ctty", "--wait", *command, env=env, stdin=slave, stdout=slave, stderr=slave)
+            )
         finally:
             os.close(slave)
 

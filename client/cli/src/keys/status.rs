@@ -163,8 +163,8 @@ mod tests {
         assert_eq!(key_table_cells(&status), ["00ff-1234", "", "unknown", "", ""]);
         let disk_key = DiskKey::Own.into();
         let status = GetStatusResponse { disk_key, certificate_expires_at_ms: 1_800_000_000_000, ..status };
-        assert_eq!(key_table_cells(&status)[1], "own");
-        assert!(key_table_cells(&status)[3].starts_with("2027-01-15"), "{:?}", key_table_cells(&status));
+        assert_eq!(key_table_cells(&status)[2], "own");
+        assert!(key_table_cells(&status)[4].starts_with("2027-01-15"), "{:?}", key_table_cells(&status));
     }
 
     #[test]
