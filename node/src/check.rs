@@ -14,7 +14,8 @@ use sojourn_base::telemetry::LoggingHandle;
 use sojourn_base::transport::TlsChannels;
 use sojourn_config::internal::Settings;
 use sojourn_http::HttpPortFiles;
-use sojourn_membership::{MembershipError, fetch_key_fingerprints};
+use sojourn_membership::MembershipError;
+use sojourn_membership::internal::try_fetch_key_fingerprints;
 use sojourn_service::access::Grants;
 
 use crate::file_permissions::visit_data_files;
@@ -224,7 +225,8 @@ fn find_unusable_ports(config: &Settings) -> Vec<String> {
 }
 
 /// Checks that the seed nodes have the same cluster key as this node, by comparing key fingerprints. Passes
-/// progress messages to `report`, and returns an error message for each seed whose key differs.
+/// progress messages to `report`, and returns an error message for each seed whose key differs, or that
+/// rejects this node.
 async fn compare_cluster_key_with_seeds(
     config: &Settings,
     key: &ClusterKey,
@@ -237,9 +239,13 @@ async fn compare_cluster_key_with_seeds(
     let node = &config.node;
     let seeds = node.seeds.iter().filter(|seed| *seed != node.advertised_address());
     let mut problems = Vec::new();
-    let seed_fingerprints =
-        fetch_key_fingerprints(seeds.clone(), &node.cluster_id, Arc::new(channels), SEED_RESPONSE_TIMEOUT)
-            .await;
+    let seed_fingerprints = try_fetch_key_fingerprints(
+        seeds.clone(),
+        &node.cluster_id,
+        Arc::new(channels),
+        SEED_RESPONSE_TIMEOUT,
+    )
+    .await;
     let is_unresponsive =
         |seed: &&String| seed_fingerprints.iter().all(|(responding, _)| responding != *seed);
     let unresponsive: Vec<&str> = seeds.clone().filter(is_unresponsive).map(String::as_str).collect();
@@ -254,11 +260,13 @@ async fn compare_cluster_key_with_seeds(
         }
     }
     for (seed, theirs) in seed_fingerprints {
-        if theirs == ours {
-            report(format!("seed {seed} has the same cluster key"));
-        } else {
-            let error = MembershipError::WrongClusterKey { ours, theirs, key_file: key_file.clone() };
-            problems.push(format!("seed {seed}: {error}"));
+        match theirs {
+            Ok(theirs) if theirs == ours => report(format!("seed {seed} has the same cluster key")),
+            Ok(theirs) => {
+                let error = MembershipError::WrongClusterKey { ours, theirs, key_file: key_file.clone() };
+                problems.push(format!("seed {seed}: {error}"));
+            }
+            Err(rejection) => problems.push(rejection.to_string()),
         }
     }
     problems

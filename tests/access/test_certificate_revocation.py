@@ -235,6 +235,43 @@ def test_client_certificates(binaries, tmp_path, stack):
     assert outcome(node, old / "application") == REVOKED
 
 
+def test_revoked_node_stops_without_a_raft_leader_and_is_diagnosed(binaries, tmp_path, stack):
+    cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=2, us=2)).start(SMALL, with_wan=True)
+    *_, survivor, stolen = cluster.nodes
+    revocation = [*cluster.command_at(survivor), "certificate", "revoke", "--node=us-2", "--region=us", "--timeout=1s"]
+    with cluster.wan.partitioned():
+        run(*revocation)
+        assert stolen.process.wait(DEADLINE_S) != 0
+    assert run(*cluster.command, "doctor", status=1).startswith("✗ us-2: the certificate was revoked")
+    assert REVOKED in run_combined("sojournd", "--config", stolen.config, "--check", status=None)
+
+    # Checking the receipt again spares a replacement that has not been used yet.
+    run("sojourn", "prepare", cluster.data, "--renew")
+    assert "to revoke later ones, add --force" in run_combined(*revocation)
+    start(cluster, [stolen])
+
+
+@pytest.mark.parametrize("has_own_ca", [True, False])
+def test_restore_does_not_revoke_the_clusters_own_certificates(binaries, tmp_path, stack, has_own_ca):
+    production, standby = (stack.enter_context(Cluster(binaries, tmp_path / name, eu=1)) for name in "ab")
+    standby.configure(SMALL)
+    production.start(SMALL)
+    (node,) = standby.nodes
+    shutil.copy(production.nodes[0].directory / "cluster.key", node.directory)
+    if not has_own_ca:
+        shutil.copytree(production.nodes[0].directory / "tls", node.directory / "tls", dirs_exist_ok=True)
+        shutil.copytree(production.certificates, standby.certificates, dirs_exist_ok=True)
+    run("sojourn", "prepare", production.data, "--renew")
+    revoke(production, "--client=operator", "--keep", production.certificates / "client.pem")
+    production.cli("namespace", "key", "-o", tmp_path / "key")
+    backups = (tmp_path / "backups", "--key-file", tmp_path / "key")
+    production.cli("backup", *backups)
+    start(standby, [node])
+    output = run_combined(*standby.command, "restore", *backups, status=0 if has_own_ca else 4)
+    assert ("revokes the certificates in use by client/operator" in output) != has_own_ca
+    assert outcome(node, standby.certificates) == "OK"
+
+
 def test_renewal_keeps_the_replaced_certificates_and_the_key_file(binaries, tmp_path):
     prepare = [binaries / "sojourn", "prepare", tmp_path / "prod"]
     run(*prepare, "eu/eu-1=localhost")

@@ -55,5 +55,5 @@ unary! {
     "SetRedisRule" set_redis_rule: SetRedisRuleRequest -> ChangeResponse;
     "ListRedisRules" list_redis_rules: ListRedisRulesRequest -> ListRedisRulesResponse;
     "ExportAccessRules" export_access_rules: ExportAccessRulesRequest -> AccessRulesSnapshot;
-    "ImportAccessRules" import_access_rules: AccessRulesSnapshot -> ImportAccessRulesResponse;
+    "ImportAccessRules" import_access_rules(caller): AccessRulesSnapshot -> ImportAccessRulesResponse;
 }

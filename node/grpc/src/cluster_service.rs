@@ -137,6 +137,7 @@ impl ClusterServiceImpl {
                 lag_ms: peer.lag_ms,
                 buffered_bytes: peer.buffered_bytes,
                 round_trip_us: peer.round_trip_us.unwrap_or(0),
+                certificate_revoked: node.is_some_and(|node| self.tls.registry().is_node_revoked(&node.name)),
             }
         };
         self.handler.replication.peer_states().into_iter().map(status).collect()

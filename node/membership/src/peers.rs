@@ -179,6 +179,17 @@ pub async fn fetch_key_fingerprints(
     grpc_channels: Arc<dyn PeerChannels>,
     request_timeout: Duration,
 ) -> Vec<(String, KeyFingerprint)> {
+    let results = try_fetch_key_fingerprints(addresses, cluster_id, grpc_channels, request_timeout).await;
+    results.into_iter().filter_map(|(address, result)| Some((address, result.ok()?))).collect()
+}
+
+/// Like [`fetch_key_fingerprints`], but also returns the error of each node that rejects the request.
+pub async fn try_fetch_key_fingerprints(
+    addresses: impl Iterator<Item = &String>,
+    cluster_id: &str,
+    grpc_channels: Arc<dyn PeerChannels>,
+    request_timeout: Duration,
+) -> Vec<(String, Result<KeyFingerprint, MembershipError>)> {
     let cluster_id = cluster_id.to_owned();
     let peers = PeerClients {
         grpc_channels,
@@ -192,11 +203,15 @@ pub async fn fetch_key_fingerprints(
     // Replica ID 0 identifies a caller that is not a member. The peer then returns only its key fingerprint.
     let anonymous = ReplicaId(0);
     let keys = addresses.map(|address| async {
-        let response = peers
+        let result = match peers
             .exchange_addresses(address, ExpectedPeerIdentity::AnyNode, anonymous, Vec::new())
             .await
-            .ok()?;
-        Some((address.clone(), KeyFingerprint::from_bytes(&response.key_fingerprint)?))
+        {
+            Ok(response) => Ok(KeyFingerprint::from_bytes(&response.key_fingerprint)?),
+            Err(error @ MembershipError::RefusedByPeer { .. }) => Err(error),
+            Err(_) => return None,
+        };
+        Some((address.clone(), result))
     });
     join_all(keys).await.into_iter().flatten().collect()
 }

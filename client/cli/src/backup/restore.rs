@@ -47,7 +47,7 @@ pub(crate) async fn restore_backups(
         let mut plan = plan_import(&client, &files, &key).await?;
         if !args.skip_access_rules && backups.iter().any(|source| source.access_rules.is_some()) {
             plan.warnings.push(
-                "this also merges the backup's API keys, grants and Redis rules; --skip-access-rules omits them".to_owned(),
+                "this also merges the backup's API keys, grants, revoked certificates and Redis rules; --skip-access-rules omits them".to_owned(),
             );
         }
         if !args.confirm.review(&plan, &target, output).await? {

@@ -67,9 +67,22 @@ async fn revoke(
     } else if args.file.is_none() && args.keep.is_none() {
         return Err(CliError::Other(format!("found no other node that could revoke {}", request.node)));
     }
-    let response = args.change.connect_to(&state).await?.revoke_certificate(request.clone()).await?;
+    let cluster = args.change.connect_to(&state).await?;
+    let response = cluster.revoke_certificate(request.clone()).await?;
     let (kind, name) =
         if request.node.is_empty() { ("client", &request.client) } else { ("node", &request.node) };
+    if args.file.is_none() && args.keep.is_none() {
+        let revoked =
+            cluster.list_certificates(ListCertificatesRequest {}).await.unwrap_or_default().revocations;
+        let until_ms = RevocationSet::from_iter(revoked).issued_until_ms(&format!("{kind}/{name}"));
+        if let Some(until_ms) = until_ms.filter(|until_ms| *until_ms < request.now_ms) {
+            scope = "the earlier certificates".to_owned();
+            output.print_note(format!(
+                "warning: this repeats the revocation of the certificates issued until {}; to revoke later ones, add --force",
+                format_datetime(until_ms)
+            ));
+        }
+    }
     output.print_line(format!("revoked {scope} of {kind} {name}"));
     if args.node.is_some() && args.keep.is_none() {
         output.print_note(format!("unless {name} is already removed, run `sojourn node remove {name}` next"));

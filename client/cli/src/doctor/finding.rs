@@ -13,6 +13,7 @@ const ITEMS_LISTED_PER_FINDING_MAX: usize = 8;
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ProblemKind {
     ReleaseTooOld,
+    CertificateRevoked,
     RegionUnreachable,
     NetworkPartition,
     NodesUnreachable,

@@ -79,6 +79,7 @@ pub(crate) fn diagnose_cluster(views: &[NodeStatusView], now_ms: u64) -> Vec<Fin
     findings.extend(in_sync::find_excluded_nodes(&connectivity));
     findings.extend(nodes::find_node_problems(views));
     findings.extend(audit_log::find_failed_audit_logs(views, now_ms));
+    findings.extend(certificates::find_revoked_members(views));
     findings.extend(certificates::find_expiring_certificates(views, now_ms));
     findings.extend(settings::find_failed_reloads(views));
     findings.extend(settings::find_differing_settings(views));

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use futures::future::{join, join_all};
 use parking_lot::Mutex;
+use sojourn_base::internal::CERTIFICATE_REVOKED_MESSAGE;
 use sojourn_base::security::KeyFingerprint;
 use sojourn_base::transport::ExpectedPeerIdentity;
 use sojourn_model::session::ReplicaId;
@@ -187,7 +188,15 @@ impl MembershipCore {
         expect: ExpectedPeerIdentity,
     ) -> Result<MeetResponse, crate::MembershipError> {
         let outgoing = encode_address_announcements(&self.address_exchange.address_book.borrow());
-        self.peer_clients.exchange_addresses(address, expect, self.local_replica_id, outgoing).await
+        let response =
+            self.peer_clients.exchange_addresses(address, expect, self.local_replica_id, outgoing).await;
+        // A revocation closes this node's links, which starts an exchange. Unlike Raft, that needs no leader.
+        if let Err(error @ crate::MembershipError::RefusedByPeer { detail, .. }) = &response
+            && detail == CERTIFICATE_REVOKED_MESSAGE
+        {
+            self.fatal_error_sender.send_replace(Some(error.clone()));
+        }
+        response
     }
 
     /// Saves the known peer addresses and their cached DNS results to disk, if they have changed since the

@@ -6,16 +6,18 @@ use std::time::Duration;
 use sojourn_base::internal::{CertificateInfo, RevocationSet, client_owner, node_owner};
 use sojourn_base::security::PeerIdentity;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_membership::Node;
+use sojourn_membership::{Node, NodeState};
 use sojourn_proto::access::v1 as pb;
 
 use super::{AccessRuleService, check_name, require_roles};
 use crate::access::Role;
-use crate::access::cluster_rules::Entry;
+use crate::access::cluster_rules::{ClusterRules, Entry};
 use crate::service::RequestPermit;
 
 /// How far another clock may move a revocation into the future, during which no new certificate is accepted.
 const ISSUER_CLOCK_LEAD_MAX_MS: u64 = 60 * 60 * 1_000;
+/// For how long revoking a name again counts as a repetition of its last revocation.
+const REPETITION_PERIOD_MS: u64 = 24 * 60 * 60 * 1_000;
 
 impl AccessRuleService {
     /// Revokes certificates. `caller` is the certificate with which the request was sent.
@@ -74,6 +76,32 @@ impl AccessRuleService {
         ))
     }
 
+    /// Rejects restored rules that would stop a member, or lock out the client that restores them.
+    pub(super) fn check_restored_revocations(
+        &self,
+        rules: &ClusterRules,
+        caller: Option<&CertificateInfo>,
+    ) -> Result<(), Failure> {
+        let restored: RevocationSet = rules.certificate_revocations().collect();
+        let registry = self.tls.registry();
+        let membership = self.service.coordinator.router.membership();
+        let members = membership.nodes.values().filter(|node| node.state != NodeState::Removed);
+        let in_use = members.filter_map(|node| registry.newest_seen(&node_owner(&node.name)));
+        let owners: BTreeSet<String> = in_use
+            .chain([self.tls.own_certificate()])
+            .chain(caller.cloned())
+            .filter(|certificate| restored.covers(certificate) && !registry.is_revoked(certificate))
+            .map(|certificate| certificate.owner)
+            .collect();
+        if owners.is_empty() {
+            return Ok(());
+        }
+        let owners = Vec::from_iter(owners).join(", ");
+        Err(rejection(format!(
+            "the backup revokes the certificates in use by {owners}; issue new ones, and restart those nodes"
+        )))
+    }
+
     fn parse_certificate(
         &self,
         field: &str,
@@ -107,7 +135,14 @@ impl AccessRuleService {
             if !request.force {
                 self.check_intent(owner, seen.as_ref(), request)?;
             }
-            request.now_ms.max(seen.as_ref().map_or(0, |seen| seen.issued_at_ms)).clamp(now_ms, latest_ms)
+            // A repeated command only checks the receipt. It must not hit a replacement that is not in use yet.
+            let earlier =
+                self.tls.registry().revocations().issued_until_ms(owner).filter(|until_ms| {
+                    !request.force && now_ms.saturating_sub(*until_ms) < REPETITION_PERIOD_MS
+                });
+            earlier.unwrap_or_else(|| {
+                request.now_ms.max(seen.as_ref().map_or(0, |seen| seen.issued_at_ms)).clamp(now_ms, latest_ms)
+            })
         };
         let by_name =
             pb::CertificateRevocation { owner: owner.to_owned(), issued_until_ms, ..Default::default() };
