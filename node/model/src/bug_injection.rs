@@ -150,7 +150,6 @@ injected_bugs! {
         FounderFoundsAgain "founder-founds-again" "A bootstrap node that lost its disk bootstraps a second cluster (I15).",
         KeysLookAlike "keys-look-alike" "All cluster keys have the same fingerprint, so a node with a different key can join (I15).",
         IndexKeyFollowsTheFile "index-key-follows-the-file" "A node hashes session IDs with its configured ID key instead of the cluster's index key (G4).",
-        OnlyActiveKeyIsAccepted "only-active-key-is-accepted" "During a rotation, a node cannot decrypt the session IDs that a peer has encrypted with the other key (G12).",
         NewAddressIsNotHeard "new-address-is-not-heard" "Peers dial a node's address in Raft even though it has announced a new one (I17).",
         // Redis clients.
         LateSaveBeginsAnew "late-save-begins-anew" "A stale Redis write after a logout resurrects the session (I28).",

@@ -157,7 +157,6 @@ pub const GENERATED_SCENARIOS: &[Scenario] = &[
     retired_behind_a_cut::SCENARIO,
     founder_loses_its_disk::SCENARIO,
     wrong_key::SCENARIO,
-    key_rotation::SCENARIO,
     most_nodes_move::SCENARIO,
     all_nodes_move::SCENARIO,
     returning_node::SCENARIO,
@@ -176,6 +175,7 @@ pub const GENERATED_SCENARIOS: &[Scenario] = &[
     redis_growth::WEEKS,
     redis_growth::SHRINKING_SETS,
     marked_saves::SCENARIO,
+    key_rotation::SCENARIO,
 ];
 
 /// Iterates over all scenarios: first the generated ones, then the regression tests.

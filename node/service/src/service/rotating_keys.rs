@@ -18,8 +18,7 @@ impl SessionRequestService {
     #[doc(hidden)]
     pub fn set_cluster_keys(&self, file: &KeyFile) {
         let accepted = file.accepted_entries(KeyKind::Cluster).filter_map(|entry| entry.key.as_deref());
-        let count = if sojourn_model::injected_bug!(OnlyActiveKeyIsAccepted) { 1 } else { usize::MAX };
-        self.id_cipher.replace_keys(accepted.take(count).map(ClusterKey::session_id_hash_secret));
+        self.id_cipher.replace_keys(accepted.map(ClusterKey::session_id_hash_secret));
         // Retired keys still verify the backups from their time.
         let keys = std::iter::once(file.active_key()).chain(file.keys().rev());
         self.export_secrets.store(Arc::new(keys.map(ClusterKey::session_id_hash_secret).collect()));

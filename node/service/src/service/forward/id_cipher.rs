@@ -152,6 +152,18 @@ mod tests {
     }
 
     #[test]
+    fn decrypts_with_every_accepted_key_and_no_retired_one() {
+        let cipher = |keys: &[u8]| {
+            let cipher = SessionIdCipher::new(&[0; 32], SharedRng::from_seed(1));
+            cipher.replace_keys(keys.iter().map(|key| [*key; 32]));
+            cipher
+        };
+        let encrypted = cipher(&[1, 2]).encrypt(b"id").unwrap();
+        assert_eq!(cipher(&[2, 1]).decrypt(&encrypted).unwrap(), b"id");
+        assert_eq!(cipher(&[2]).decrypt(&encrypted), None);
+    }
+
+    #[test]
     fn forwarded_requests_hide_ids_and_round_trip() {
         let session_id = || ID.to_owned();
         let calls = [

@@ -170,18 +170,24 @@ fn rotated_keys(active: u8, revision: u64) -> StoreKeys {
 fn cluster_key_rotation_protects_old_and_new_values_while_the_store_is_open() {
     let disk = SimDisk::new();
     let rng = SharedRng::from_seed(3);
-    let store = open(&disk, 1, 1);
-    put(&store, Tree::Records, b"old", SECRET);
+    put(&open(&disk, 1, 1), Tree::Records, b"old", SECRET);
     assert!(can_read_with_first_cluster_key(&disk, b"old"));
+    let assert_readable = |store: &EncryptedStore| {
+        for key in [b"old", b"new"] {
+            assert_eq!(store.get(Tree::Records, key).unwrap().unwrap(), SECRET);
+        }
+    };
+    let store = open(&disk, 1, 2);
     store.rotate_keys(&rotated_keys(2, 2), &rng).unwrap();
     put(&store, Tree::Records, b"new", SECRET);
     store.rotate_keys(&rotated_keys(3, 5), &rng).unwrap();
-    let reopened = EncryptedStore::open_with_keys(Arc::new(disk.open()), &rotated_keys(3, 6), &rng).unwrap();
-    for key in [b"old", b"new"] {
-        assert_eq!(store.get(Tree::Records, key).unwrap().unwrap(), SECRET);
-        assert_eq!(reopened.get(Tree::Records, key).unwrap().unwrap(), SECRET);
-        assert!(!can_read_with_first_cluster_key(&disk, key));
-    }
+    assert_readable(&store);
+    assert_readable(
+        &EncryptedStore::open_with_keys(Arc::new(disk.open()), &rotated_keys(3, 6), &rng).unwrap(),
+    );
+    assert!(
+        !can_read_with_first_cluster_key(&disk, b"old") && !can_read_with_first_cluster_key(&disk, b"new")
+    );
     let error =
         |keys| EncryptedStore::open_with_keys(Arc::new(disk.open()), &keys, &rng).err().unwrap().to_string();
     assert!(error(rotated_keys(3, 5)).contains("revision 6"));
