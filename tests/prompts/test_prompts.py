@@ -19,7 +19,10 @@ CTRL_D = "\x04"
 @pytest.fixture(scope="module")
 def cluster(binaries, directory):
     with Cluster(binaries, directory, eu=1, us=1) as started:
-        yield started.start(SMALL, with_wan=True)
+        started.start(SMALL, with_wan=True)
+        # Plans are approximate until eu has heard how far it lags behind us.
+        wait_until("eu knows its lag", lambda: "unreachable" not in script(started, "namespace logout shop --dry-run"))
+        yield started
 
 
 def log_in(cluster, namespace, *users, region="eu"):
