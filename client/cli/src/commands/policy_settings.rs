@@ -96,13 +96,12 @@ impl PolicySettings {
 
     pub(crate) fn changes_to(&self, new: &Self) -> Vec<SettingChange> {
         let pairs = self.values_with_token_claims().zip(new.values_with_token_claims());
-        let change =
-            |((name, from), (_, to)): ((&str, Option<String>), (&str, Option<String>))| SettingChange {
-                setting: display_name(name).to_owned(),
-                from: from.map(|value| display_value(name, value)),
-                to: to.map(|value| display_value(name, value)),
-            };
-        pairs.filter(|(old, new)| old != new).map(change).collect()
+        let changes = pairs.filter(|(old, new)| old != new).map(|((name, from), (_, to))| SettingChange {
+            setting: display_name(name).to_owned(),
+            from: from.map(|value| display_value(name, value)),
+            to: to.map(|value| display_value(name, value)),
+        });
+        changes.collect()
     }
 
     pub(super) fn to_json(&self, namespace: &str) -> Json {
