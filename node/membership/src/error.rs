@@ -1,5 +1,6 @@
 //! The errors of the membership module.
 
+use sojourn_base::internal::CERTIFICATE_REVOKED_MESSAGE;
 use sojourn_base::security::KeyFingerprint;
 use sojourn_model::session::ReplicaId;
 use sojourn_storage::store::StoreError;
@@ -161,6 +162,14 @@ pub enum MembershipError {
         /// The reason that Raft stopped.
         detail: String,
     },
+}
+
+impl MembershipError {
+    /// Returns whether a peer has rejected this node's certificate as revoked. The node must then stop, or it would
+    /// serve clients as if it were partitioned.
+    pub(crate) fn is_own_certificate_revoked(&self) -> bool {
+        matches!(self, Self::RefusedByPeer { detail, .. } if detail == CERTIFICATE_REVOKED_MESSAGE)
+    }
 }
 
 /// Returns [`MembershipError::Removed`] if `state` is `Removed`.

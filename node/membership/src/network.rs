@@ -12,7 +12,6 @@ use openraft::raft::{
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use sojourn_base::internal::CERTIFICATE_REVOKED_MESSAGE;
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::membership::v1::RaftRequest;
 use tonic::Status;
@@ -94,11 +93,10 @@ impl RaftClient {
         response.map_err(|error| RPCError::RemoteError(RemoteError::new(self.target_raft_id, error)))
     }
 
-    /// Stops this node if its certificate was revoked. It would otherwise serve clients as if it were partitioned.
     fn stop_if_revoked(&self, status: &Status) {
-        if status.message() == CERTIFICATE_REVOKED_MESSAGE {
-            let peer = self.current_destination_peer().address;
-            let error = MembershipError::RefusedByPeer { peer, detail: status.message().to_owned() };
+        let peer = self.current_destination_peer().address;
+        let error = MembershipError::RefusedByPeer { peer, detail: status.message().to_owned() };
+        if error.is_own_certificate_revoked() {
             self.factory.fatal_error_sender.send_replace(Some(error));
         }
     }

@@ -10,8 +10,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sojourn_base::internal::CERTIFICATE_REVOKED_MESSAGE;
-
 use super::announce::try_register_local_node;
 use super::core::MembershipCore;
 use super::{ChangeRejection, JoinCandidate, MembershipError, NodeState, RecoveryGeneration, join};
@@ -72,9 +70,7 @@ pub(super) async fn watch_for_local_node_removal(core: Arc<MembershipCore>, cand
             Err(MembershipError::Refused(ChangeRejection::Removed { replica })) => {
                 MembershipError::Removed { replica }
             }
-            Err(MembershipError::RefusedByPeer { peer, detail }) if detail == CERTIFICATE_REVOKED_MESSAGE => {
-                MembershipError::RefusedByPeer { peer, detail }
-            }
+            Err(error) if error.is_own_certificate_revoked() => error,
             _ => continue,
         };
         core.fatal_error_sender.send_replace(Some(error));

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use futures::future::{join, join_all};
 use parking_lot::Mutex;
-use sojourn_base::internal::CERTIFICATE_REVOKED_MESSAGE;
 use sojourn_base::security::KeyFingerprint;
 use sojourn_base::transport::ExpectedPeerIdentity;
 use sojourn_model::session::ReplicaId;
@@ -191,8 +190,8 @@ impl MembershipCore {
         let response =
             self.peer_clients.exchange_addresses(address, expect, self.local_replica_id, outgoing).await;
         // A revocation closes this node's links, which starts an exchange. Unlike Raft, that needs no leader.
-        if let Err(error @ crate::MembershipError::RefusedByPeer { detail, .. }) = &response
-            && detail == CERTIFICATE_REVOKED_MESSAGE
+        if let Err(error) = &response
+            && error.is_own_certificate_revoked()
         {
             self.fatal_error_sender.send_replace(Some(error.clone()));
         }
