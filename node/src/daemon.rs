@@ -231,13 +231,15 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
             }
         }
         .shared();
+        let keys = NodeKeys::load(&config.keys)?;
         if arguments.recover_majority {
-            let store = open_encrypted_store(&config, &env)?;
+            let store = open_encrypted_store(&config, &keys, &env)?;
             println!("{}", recover_stopped_node(&config, &env, store, &arguments.lost).await?);
             return Ok(());
         }
         let tls = OperationsTls::load(&config)?;
-        let Some(store) = open_store_or_stop(&config, tls.as_ref(), &process, &env, shutdown.clone()).await?
+        let Some(store) =
+            open_store_or_stop(&config, &keys, tls.as_ref(), &process, &env, shutdown.clone()).await?
         else {
             return Ok(());
         };
@@ -252,7 +254,7 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
         notifier.extend_join_timeout(&mut config);
         let address = config.api.health_listen.clone();
         let connections_max = config.api.http_connections_max;
-        let routes = build_operations_http_router(&config, &process, &env)?;
+        let routes = build_operations_http_router(&config, &keys, &process, &env);
         let spawn = env.spawn.clone();
         let resources = DaemonResources {
             memory_budget: Some(memory_budget),
@@ -260,7 +262,8 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
             engine,
         };
         let run_node = async {
-            let run = run_with_resources(&process, resources, config, env, store.clone(), shutdown.clone());
+            let run =
+                run_with_resources(&process, resources, config, keys, env, store.clone(), shutdown.clone());
             match run.await {
                 // Raft and the startup give up at a disk error, from which a restart recovers.
                 Err(error) if store.check_health().is_err() => tracing::error!(%error, "the node has failed"),
@@ -296,11 +299,12 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
 /// endpoints and the web console.
 fn build_operations_http_router(
     config: &Settings,
+    keys: &NodeKeys,
     process: &ProcessContext,
     env: &Environment,
-) -> Result<axum::Router, RunError> {
+) -> axum::Router {
     let metrics_login = config.api.metrics_need_login.then(|| process.token_endpoints.clone());
-    let at_startup = build_token_issuer(&NodeKeys::load(&config.keys)?, config);
+    let at_startup = build_token_issuer(keys, config);
     let endpoints = process.token_endpoints.clone();
     let clock = env.clock.clone();
     let jwks =
@@ -308,9 +312,9 @@ fn build_operations_http_router(
     let listen_host = sojourn_net::split_address(&config.api.health_listen).map(|(host, _)| host);
     let local_hosts = listen_host.into_iter().chain([config.node.advertised_host()]).map(str::to_owned);
     let console_hosts = local_hosts.chain(config.api.console_hosts.clone()).collect();
-    Ok(probes::probe_routes(process.serving.clone(), process.metrics.clone(), metrics_login, Arc::new(jwks))
+    probes::probe_routes(process.serving.clone(), process.metrics.clone(), metrics_login, Arc::new(jwks))
         .merge(console::console_routes(process.console.clone(), console_hosts))
-        .merge(token_endpoints::token_routes(process.token_endpoints.clone())))
+        .merge(token_endpoints::token_routes(process.token_endpoints.clone()))
 }
 
 fn build_runtime() -> Result<Runtime, RunError> {
@@ -322,6 +326,7 @@ fn build_runtime() -> Result<Runtime, RunError> {
 /// alive. Returns `None` after a shutdown request, which is safe because both recover from any interruption.
 async fn open_store_or_stop(
     config: &Settings,
+    keys: &NodeKeys,
     tls: Option<&OperationsTls>,
     process: &ProcessContext,
     env: &Environment,
@@ -329,9 +334,10 @@ async fn open_store_or_stop(
 ) -> Result<Option<Arc<dyn Store>>, RunError> {
     let opening = async {
         loop {
-            let inputs = (config.clone(), env.clone());
+            let inputs = (config.clone(), keys.clone(), env.clone());
             let opened =
-                tokio::task::spawn_blocking(move || open_encrypted_store(&inputs.0, &inputs.1)).await;
+                tokio::task::spawn_blocking(move || open_encrypted_store(&inputs.0, &inputs.1, &inputs.2))
+                    .await;
             let opened = opened.map_err(|error| RunError::Runtime(error.to_string()))?;
             if !matches!(opened, Err(RunError::Store(StoreError::Io { .. } | StoreError::Corrupt { .. }))) {
                 return opened;
@@ -345,9 +351,8 @@ async fn open_store_or_stop(
     };
     let serve_probes = async {
         // The regular start of the port reports these errors.
-        if !config.api.health_listen.is_empty()
-            && let Ok(routes) = build_operations_http_router(config, process, env)
-        {
+        if !config.api.health_listen.is_empty() {
+            let routes = build_operations_http_router(config, keys, process, env);
             let _ = http_server::serve_http(
                 &config.api.health_listen,
                 config.api.http_connections_max,
@@ -372,12 +377,14 @@ async fn open_store_or_stop(
 }
 
 /// Opens the database in the data directory, and wraps it in a store that encrypts data at rest.
-fn open_encrypted_store(config: &Settings, env: &Environment) -> Result<Arc<dyn Store>, RunError> {
-    // An unusable key file must not wait for a repair or a migration.
-    NodeKeys::load(&config.keys)?;
+fn open_encrypted_store(
+    config: &Settings,
+    keys: &NodeKeys,
+    env: &Environment,
+) -> Result<Arc<dyn Store>, RunError> {
     let sled = SledStore::open(&config.node.data_dir, config.store.clone())?;
     check_and_upgrade_format_version(&*sled)?;
-    let store = encrypt_store(sled.clone(), config, env)?;
+    let store = encrypt_store(sled.clone(), keys, config, env)?;
     // The worker of a store that failed to open would end, which counts as a failure of the node.
     sled.start_maintenance(env);
     Ok(store)

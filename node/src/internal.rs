@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use sojourn_base::env::Environment;
 pub use sojourn_base::internal::{
-    KeyFile, KeyKind, KeyState, RevocationSet, RotationStep, describe_build, set_commit, timestamped_serial,
-    version_and_commit,
+    CertificateInfo, KeyFile, KeyKind, KeyState, RevocationSet, RotationStep, describe_build, set_commit,
+    timestamped_serial, version_and_commit,
 };
+pub use sojourn_config::internal::NodeKeys;
 use sojourn_config::internal::Settings;
 pub use sojourn_model::internal as model;
 pub use sojourn_service::internal as service;
@@ -27,6 +28,7 @@ pub async fn run_node(
     store: Arc<dyn Store>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
-    run_with_resources(process, DaemonResources::default(), config, supervise_workers(env), store, shutdown)
-        .await
+    let keys = NodeKeys::load(&config.keys)?;
+    let env = supervise_workers(env);
+    run_with_resources(process, DaemonResources::default(), config, keys, env, store, shutdown).await
 }

@@ -22,13 +22,13 @@ use crate::run_error::RunError;
 /// Wraps a database in a store that encrypts it with the node's keys.
 ///
 /// # Errors
-/// A key file is unusable or does not fit the database, or the disk fails.
+/// The keys do not fit the database, or the disk fails.
 pub fn encrypt_store(
     database: Arc<dyn Store>,
+    keys: &NodeKeys,
     config: &Settings,
     env: &Environment,
 ) -> Result<Arc<dyn Store>, RunError> {
-    let keys = NodeKeys::load(&config.keys)?;
     let ours = keys.cluster.first_key().fingerprint();
     let stored = ClusterKeyFingerprint::get(&*database)?;
     // Opening can wrap the data keys. With another cluster's key, that would replace them with wrong ones.

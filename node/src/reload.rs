@@ -31,7 +31,7 @@ const EXPIRY_WARNINGS_MIN: u64 = 4;
 /// Content hashes of the TLS, grants and API keys files, for detecting changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct WatchedFileHashes {
-    key_files_hash: blake3::Hash,
+    key_files_hash: Option<blake3::Hash>,
     tls_files_hash: blake3::Hash,
     grants_file_hash: blake3::Hash,
     api_keys_file_hash: blake3::Hash,
@@ -43,10 +43,15 @@ impl WatchedFileHashes {
     /// Hashes the files that `config` names. Call this before loading the files, so
     /// that a change between hashing and loading is not missed: the next poll sees a different hash and
     /// reloads the file.
-    pub(crate) fn from_config(config: &Settings) -> Self {
+    pub(crate) fn at_startup(config: &Settings) -> Self {
+        // The keys were loaded before the database was opened, so the first poll must compare them.
+        Self { key_files_hash: None, ..Self::from_config(config) }
+    }
+
+    fn from_config(config: &Settings) -> Self {
         let TlsFiles { cert_file, key_file, ca_file, crl_file } = &config.tls;
         Self {
-            key_files_hash: hash_files([&config.keys.cluster_key_file, &config.keys.disk_key_file]),
+            key_files_hash: Some(hash_files([&config.keys.cluster_key_file, &config.keys.disk_key_file])),
             tls_files_hash: hash_files([cert_file, key_file, ca_file].into_iter().chain(crl_file)),
             grants_file_hash: hash_files([&config.access.grants_file]),
             api_keys_file_hash: hash_files([&config.access.api_keys_file]),

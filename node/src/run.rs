@@ -92,22 +92,25 @@ pub(crate) struct DaemonResources {
 /// sends its latest writes to its peers, all within `api.drain_timeout_ms`. It then writes a checkpoint and
 /// syncs it.
 ///
+/// `keys` must be those with which `store` was opened. If the node reported newer ones, a rotation would retire the key
+/// that its disk still needs.
+///
 /// # Errors
 /// Returns the error that prevented the node from starting, or that stopped it.
 pub(crate) async fn run_with_resources(
     process: &ProcessContext,
     DaemonResources { memory_budget, operations_certificate, engine }: DaemonResources,
     config: Settings,
+    keys: NodeKeys,
     env: Environment,
     store: Arc<dyn Store>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
     config.validate()?;
     // Hash the files before loading them, so that the reloader notices a change in between.
-    let file_hashes = WatchedFileHashes::from_config(&config);
+    let file_hashes = WatchedFileHashes::at_startup(&config);
     // It was loaded before the database was opened, and may have been renewed since.
     operations_certificate.as_deref().map(ServerCertificate::reload).transpose()?;
-    let keys = NodeKeys::load(&config.keys)?;
     let key = keys.cluster.first_key();
     let cluster_id = &config.node.cluster_id;
     let identity = config.node.identity();
@@ -137,7 +140,7 @@ pub(crate) async fn run_with_resources(
         access_control.replace_api_keys(&keys);
     }
     let listener = SharedListener::new(listener);
-    let setting_digests = SettingDigests::new(&config, &keys.cluster, &tls)?;
+    let setting_digests = SettingDigests::new(&config, &keys, &tls)?;
     let startup_service = StartupService::default();
     // Boxed because the wrapper below would otherwise hold several copies of this large future.
     let start = Box::pin(RunningNode::start(
@@ -461,7 +464,6 @@ impl RunningNode {
             replication.clone(),
         );
         env.spawn.spawn_worker_until("run.cluster_record", &stream_shutdown.stopping, follow);
-        let id_keys = config.keys.id_keys()?;
         let grpc_api = GrpcApi::from_inputs(GrpcApiInputs {
             engine: engine.clone(),
             replication: replication.clone(),
@@ -481,7 +483,7 @@ impl RunningNode {
             logs: process.logs.clone(),
             cores: process.cores,
             access: access.clone(),
-            id_keys,
+            id_keys: &keys.id_keys,
         });
         grpc_api.key_users().apply(keys);
         let follow = follow_index_keys(

@@ -17,7 +17,8 @@ pub struct NodeKeys {
     /// `None` if the cluster key encrypts the disk.
     pub disk: Option<KeyFile>,
     previous_disk_key: Option<Arc<ClusterKey>>,
-    id_keys: Arc<SessionIdKeys>,
+    /// The configured ID keys, which are not reloaded.
+    pub id_keys: Arc<SessionIdKeys>,
 }
 
 /// Why a running node keeps its keys although a file has changed.

@@ -86,7 +86,7 @@ impl GrpcApi {
             serving: parts.serving,
             endings: parts.endings,
             key_secret: parts.key_secret,
-            id_keys: parts.id_keys,
+            id_keys: &parts.id_keys,
             tls: parts.tls,
             logs: parts.logs,
             cores: parts.cores,

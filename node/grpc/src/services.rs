@@ -105,7 +105,7 @@ pub struct GrpcApiInputs<'a> {
     /// every node stores, such as policies. The secret is derived from the cluster key.
     pub key_secret: [u8; 32],
     /// The keys that are used to hash session IDs.
-    pub id_keys: SessionIdKeys,
+    pub id_keys: &'a SessionIdKeys,
     /// The node's TLS configuration, for reporting when its certificate expires.
     pub tls: NodeTls,
     /// The node's configuration, which provides the request limits.
@@ -170,7 +170,7 @@ impl GrpcApi {
             parts.replication.clone(),
             parts.access.clone(),
             &parts.key_secret,
-            &parts.id_keys,
+            parts.id_keys,
         );
         let service = Arc::new(service);
         let access_rules = AccessRuleService::start(
@@ -212,7 +212,7 @@ impl GrpcApi {
             access_rules,
             feed: Arc::new(ChangeFeedService::new(service.clone())),
             exports: Arc::new(RecordExportService::new(service, parts.members, &parts.key_secret)),
-            key_reporter: Arc::new(KeyReporter::new(&parts.config.keys, &parts.id_keys, tokens.clone())),
+            key_reporter: Arc::new(KeyReporter::new(&parts.config.keys, parts.id_keys, tokens.clone())),
             tokens,
         }
     }

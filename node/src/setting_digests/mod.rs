@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use sojourn_base::internal::KeyFile;
 use sojourn_base::security::{NodeTls, PasswordStore};
-use sojourn_config::internal::{AccessSettings, SecuritySetting as Setting, Settings};
+use sojourn_config::internal::{AccessSettings, NodeKeys, SecuritySetting as Setting, Settings};
 use sojourn_grpc::internal::LocalSettings;
 use sojourn_service::access::ApiKeyFile;
 use zeroize::Zeroizing;
@@ -28,9 +28,9 @@ pub(crate) struct SettingDigests {
 
 impl SettingDigests {
     /// Digests everything except the passwords. Call it right after the node has loaded its files.
-    pub(crate) fn new(config: &Settings, keys: &KeyFile, tls: &NodeTls) -> Result<Self, RunError> {
+    pub(crate) fn new(config: &Settings, keys: &NodeKeys, tls: &NodeTls) -> Result<Self, RunError> {
         let mut digests = Self {
-            key: Zeroizing::new(keys.first_key().settings_digest_key()),
+            key: Zeroizing::new(keys.cluster.first_key().settings_digest_key()),
             access: config.access.clone(),
             has_http_port: !config.http.listen.is_empty(),
             has_operations_port: !config.api.health_listen.is_empty(),
@@ -39,8 +39,8 @@ impl SettingDigests {
         digests.set_node_settings(config);
         digests.set_port_settings(config);
         digests.set_trust(tls);
-        digests.set_cluster_keys(keys);
-        if let Some((current, others)) = config.keys.id_keys()?.fingerprints().split_first() {
+        digests.set_cluster_keys(&keys.cluster);
+        if let Some((current, others)) = keys.id_keys.fingerprints().split_first() {
             digests.set(Setting::IdKey, current);
             digests.set(Setting::OtherIdKeys, BTreeSet::from_iter(others));
         }

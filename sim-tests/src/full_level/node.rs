@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use parking_lot::Mutex;
 use sojourn_node::config::internal::Settings;
 use sojourn_node::env::{Environment, SharedRng};
-use sojourn_node::internal::{encrypt_store, run_node};
+use sojourn_node::internal::{NodeKeys, encrypt_store, run_node};
 use sojourn_node::run::{ProcessContext, RunError};
 use sojourn_node::store::SimDisk;
 use tokio::sync::watch;
@@ -123,7 +123,7 @@ impl SimNode {
         let disk = self.disk.lock().clone();
         let counting_store =
             Arc::new(ErrorCountingStore { inner: disk.open(), error_count: self.disk_error_count.clone() });
-        let store = encrypt_store(counting_store, &config, &env)?;
+        let store = encrypt_store(counting_store, &NodeKeys::load(&config.keys)?, &config, &env)?;
         let mut stopped = self.shutdown_sender.subscribe();
         let shutdown = async move {
             // The wait cannot fail, because the node owns the sender.
