@@ -82,6 +82,8 @@ pub mod export {
                 self.tombstones += other.tombstones;
                 self.ended_with_namespace += other.ended_with_namespace;
                 self.policies_not_tightened += other.policies_not_tightened;
+                self.merged_with_other_index_key += other.merged_with_other_index_key;
+                self.merged_with_unknown_index_key += other.merged_with_unknown_index_key;
             }
         }
     }

@@ -15,6 +15,7 @@ from tests.support.protos import DIRECTORY
 
 CONFIG = "api.adopted_ids_allowed = true\nmembership.partition_count = 8\n"
 SESSION = b'{"cookie":{"originalMaxAge":3600000},"passport":{"user":"ada"}}'
+IGNORED = "sojourn_duplicate_records_ignored_total"
 
 
 @dataclass
@@ -83,6 +84,24 @@ def restart_with(node, binaries, **keys):
     node.wait_until_ready()
 
 
+def back_up(cluster, directory):
+    cluster.cli("namespace", "key", "-o", directory / "backup.key")
+    cluster.cli("backup", directory / "backups", "--key-file", directory / "backup.key")
+
+
+def rebuild(cluster, binaries):
+    for node in cluster.nodes:
+        node.kill()
+        shutil.rmtree(node.directory / "data")
+    for node in cluster.nodes:
+        node.start(binaries)
+    cluster.settle()
+
+
+def restore(cluster, directory):
+    return run_combined(*cluster.command, "restore", directory / "backups", "--key-file", directory / "backup.key")
+
+
 def test_changing_the_id_key_loses_no_session_and_no_logout(binaries, tmp_path, stack):
     cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=1, us=1))
     eu, us = cluster.nodes
@@ -104,14 +123,8 @@ def test_changing_the_id_key_loses_no_session_and_no_logout(binaries, tmp_path, 
     reused = new_id()
     Api(cluster, eu).call("Create", adoptedSessionId=reused, changes=login("bob"))
     # The backup brings the index key, although no file has the old ID key.
-    cluster.cli("namespace", "key", "-o", tmp_path / "backup.key")
-    cluster.cli("backup", tmp_path / "backups", "--key-file", tmp_path / "backup.key")
-    for node in cluster.nodes:
-        node.kill()
-        shutil.rmtree(node.directory / "data")
-    for node in cluster.nodes:
-        node.start(binaries)
-    cluster.settle()
+    back_up(cluster, tmp_path)
+    rebuild(cluster, binaries)
     # Applications use the new cluster first.
     api = Api(cluster, eu)
     with eu.connect() as redis:
@@ -119,14 +132,31 @@ def test_changing_the_id_key_loses_no_session_and_no_logout(binaries, tmp_path, 
         assert redis("SET", ended[0].key, SESSION, "EX", 3600) == "OK"
     api.call("Create", adoptedSessionId=reused, changes=login("eve", card="eve"))
     api.adopt(ended[0].session_id, "ada")
-    cluster.cli("restore", tmp_path / "backups", "--key-file", tmp_path / "backup.key")
+    assert "had another index key" in restore(cluster, tmp_path)
+    assert eu.metric(IGNORED) == 0
     assert [len(keys["index"]) for keys in loaded_keys(cluster).values()] == [2, 2]
     assert_all_show(cluster, [kept], LIVE)
     assert_all_show(cluster, ended, LOGGED_OUT)
+    assert (api.get(reused), eu.metric(IGNORED)) == ({"card": "eve"}, 1)
     api.call("EndAllSessions", DIRECTORY, principal="bob")
     assert api.get(reused) == {"card": "eve"}
     with us.connect() as redis:
         assert redis("GET", "deleted") == b"new"
+
+
+def test_backup_of_the_previous_release_warns_about_its_id_key(old_binaries, binaries, tmp_path, stack):
+    cluster = stack.enter_context(Cluster(old_binaries, tmp_path, eu=1))
+    (node,) = cluster.nodes
+    start(cluster, id_key_file=new_key(tmp_path / "id.key"))
+    session = cluster.call("eu", "Create")["sessionId"]
+    back_up(cluster, tmp_path)
+    configure(node, id_key_file=None)
+    cluster.command[0] = binaries / "sojourn"
+    rebuild(cluster, binaries)
+    assert "add them to keys.other_id_key_files" in restore(cluster, tmp_path)
+    assert Api(cluster, node).get(session) == "SESSION_NOT_FOUND"
+    restart_with(node, binaries, other_id_key_files=[tmp_path / "id.key"])
+    wait_until("the node finds it", lambda: Api(cluster, node).get(session) == {})
 
 
 def test_finalizing_keeps_the_id_keys_of_every_node(old_binaries, binaries, tmp_path, stack):

@@ -172,6 +172,21 @@ pub(crate) fn report_import_counts(
     output.print_table(&table);
     json["ended_with_namespace"] = response.ended_with_namespace.into();
     json["policies_not_tightened"] = response.policies_not_tightened.into();
+    json["merged_with_other_index_key"] = response.merged_with_other_index_key.into();
+    json["merged_with_unknown_index_key"] = response.merged_with_unknown_index_key.into();
+    if response.merged_with_other_index_key > 0 {
+        output.print_note(
+            "warning: the source cluster had another index key, so `merged` includes any session whose ID this \
+             cluster already uses. Requests ignore such a session, and count in \
+             sojourn_duplicate_records_ignored_total",
+        );
+    }
+    if response.merged_with_unknown_index_key > 0 {
+        output.print_note(
+            "warning: an earlier release wrote these files, which do not name their ID keys. If the source cluster had \
+             ID key files that this one lacks, no session is found until you add them to keys.other_id_key_files",
+        );
+    }
     if response.ended_with_namespace > 0 {
         output.print_note(format!(
             "{} sessions were not restored because their namespace was later cleared by FLUSHALL or `sojourn \

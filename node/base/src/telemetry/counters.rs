@@ -17,6 +17,7 @@ pub struct RequestCounters {
     redis: RedisCounters,
     exported_record_count: AtomicU64,
     imported_record_count: AtomicU64,
+    ignored_duplicate_count: AtomicU64,
     latencies: LatencyHistograms,
     /// The number of failed requests for each error reason. The map stays small, because there are few
     /// reasons.
@@ -109,6 +110,19 @@ impl RequestCounters {
     #[must_use]
     pub fn imported_record_count(&self) -> u64 {
         self.imported_record_count.load(Ordering::Relaxed)
+    }
+
+    /// Unstable. Adds to the number of times that a request has ignored a second record of its session ID.
+    #[doc(hidden)]
+    pub fn add_ignored_duplicates(&self, count: u64) {
+        self.ignored_duplicate_count.fetch_add(count, Ordering::Relaxed);
+    }
+
+    /// Unstable. Returns the sum of [`Self::add_ignored_duplicates`] since startup.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn ignored_duplicate_count(&self) -> u64 {
+        self.ignored_duplicate_count.load(Ordering::Relaxed)
     }
 
     /// Returns the number of reads served since startup.

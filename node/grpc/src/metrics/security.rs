@@ -1,4 +1,4 @@
-//! The metrics of certificate lifetimes and of the audit log.
+//! The metrics of certificate lifetimes, index keys and the audit log.
 
 use sojourn_base::internal::CertificateExpiry;
 use sojourn_service::audit::AuditLog;
@@ -29,6 +29,11 @@ impl Metrics {
             "sojourn_port_certificate_lifetime_seconds",
             "Length of the validity period of a port's own certificate",
             seconds_by_port(CertificateExpiry::lifetime_ms),
+        );
+        page.add_counter(
+            "sojourn_duplicate_records_ignored",
+            "Times that a request ignored a live record of its session ID under another index key",
+            count_to_f64(self.handler.coordinator.counters.ignored_duplicate_count()),
         );
         let audit_log = self.handler.access_control.audit_log();
         page.add_gauge(

@@ -9,14 +9,19 @@ use crate::coordinator::{Deadline, PrincipalName, RequestCoordinator};
 
 impl RequestCoordinator {
     /// Ends each live duplicate if `chosen` is a tombstone. Requests by ID already ignore it, but its tokens would stay
-    /// valid, the previous release would serve it, and it could outlive that tombstone.
+    /// valid, the previous release would serve it, and it could outlive that tombstone. Otherwise, counts them.
     pub(crate) async fn end_duplicates(
         &self,
         chosen: &Bytes,
         duplicates: impl Iterator<Item = (Key, &Bytes)>,
     ) {
         let Ok(view) = SessionView::open(chosen, &self.decode_limits) else { return };
-        let Some(revocation) = view.revocation() else { return };
+        let Some(revocation) = view.revocation() else {
+            let is_live = |(_, record): &(Key, &Bytes)| {
+                SessionView::open(record, &self.decode_limits).is_ok_and(|view| !view.has_ended())
+            };
+            return self.counters.add_ignored_duplicates(duplicates.filter(is_live).count() as u64);
+        };
         // The request may have spent its own time waiting for other regions.
         let deadline = Deadline::after(None, &self.config, &*self.env.clock);
         for (key, record) in duplicates {

@@ -34,7 +34,7 @@ impl SessionRequestService {
         &self,
         authenticator: &RecordAuthenticator,
         local_instance_id: [u8; 16],
-        request: pb::ImportRequest,
+        request: &pb::ImportRequest,
         deadline: Deadline,
     ) -> Result<pb::ImportResponse, Failure> {
         check_namespace(&request.namespace)?;
@@ -52,7 +52,7 @@ impl SessionRequestService {
         let instance_ids = ClusterInstanceIds { exporting_cluster, importing_cluster: local_instance_id };
         let mut response = pb::ImportResponse { replica_id: self.replica_id(), ..Default::default() };
         for record in &request.records {
-            self.import_record(authenticator, &instance_ids, &request, record, deadline, &mut response)
+            self.import_record(authenticator, &instance_ids, request, record, deadline, &mut response)
                 .await?;
         }
         // Sync before responding, so that the client can safely discard the records.

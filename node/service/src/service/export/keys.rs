@@ -58,6 +58,18 @@ impl RecordExportService {
         Ok(authenticator)
     }
 
+    /// Reports what the counts of another cluster's records cannot show, because a record does not contain its ID.
+    pub(super) fn report_index_key(&self, request: &pb::ImportRequest, response: &mut pb::ImportResponse) {
+        let cipher = IndexKeyCipher::new(&self.first_key_secret);
+        let current = self.service.index_secrets.load().current;
+        let index_keys = request.keys.as_ref().map_or(&[][..], |keys| &keys.index_keys);
+        if index_keys.is_empty() {
+            response.merged_with_unknown_index_key = response.merged;
+        } else if index_keys.iter().any(|key| cipher.unwrap(key) != Some(current)) {
+            response.merged_with_other_index_key = response.merged;
+        }
+    }
+
     fn authenticator(&self) -> RecordAuthenticator {
         RecordAuthenticator::new(&self.first_key_secret, &self.service.export_secrets.load())
     }

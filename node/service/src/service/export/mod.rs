@@ -189,9 +189,13 @@ impl RecordExportService {
     ) -> Result<pb::ImportResponse, Failure> {
         let _slot = self.acquire_concurrency_permit()?;
         let authenticator = self.keys_for_import(&request).await?;
-        self.service
-            .import_records(&authenticator, self.service.local_cluster_instance_id()?, request, deadline)
-            .await
+        let instance_id = self.service.local_cluster_instance_id()?;
+        let mut response =
+            self.service.import_records(&authenticator, instance_id, &request, deadline).await?;
+        if request.lineage[..] != instance_id {
+            self.report_index_key(&request, &mut response);
+        }
+        Ok(response)
     }
 }
 

@@ -34,10 +34,11 @@ impl RedisKeyService {
     ) -> Result<(Key, Bytes), Failure> {
         let mut records = Vec::new();
         for key in self.hash_with_each_secret(namespace, id) {
-            records.push((
-                key,
-                self.read_record(namespace, key, false, RequestPriority::Normal, deadline).await?,
-            ));
+            let record = self.read_record(namespace, key, false, RequestPriority::Normal, deadline).await?;
+            records.push((key, record));
+        }
+        if records.len() == 1 {
+            return Ok(records.remove(0));
         }
         // A key without any record gets the current secret, which is first.
         sort_duplicates(&mut records, |key| *key, &self.coordinator.decode_limits);
