@@ -8,6 +8,8 @@
 use std::collections::BTreeMap;
 
 use rand::Rng;
+use sojourn_node::internal::KeyFile;
+use sojourn_node::security::KeyFingerprint;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use time::{Duration, OffsetDateTime};
@@ -143,7 +145,7 @@ impl Installation<'_> {
         };
         all_keys().try_for_each(|key| required_entry(&id, &existing.entries, key).map(drop))?;
         if let (Some(joined), Some(own)) =
-            (unrotated_cluster_key(&joined_keys), unrotated_cluster_key(&existing.entries))
+            (first_cluster_key(&joined_keys), first_cluster_key(&existing.entries))
             && joined != own
         {
             return Err(CliError::Other(format!(
@@ -405,10 +407,9 @@ fn client_id(client: &ClientSecret) -> SecretId {
     SecretId { namespace: client.namespace.clone(), name: client.secret.clone() }
 }
 
-/// Returns `None` for the keyring that a rotation leaves, which an earlier copy of the join Secret does not match.
-fn unrotated_cluster_key(keys: &Entries) -> Option<String> {
-    let key = keys.get("cluster.key")?.trim();
-    (!key.contains('\n')).then(|| key.to_ascii_lowercase())
+/// Returns the fingerprint that identifies a cluster through all rotations. Nodes report an invalid key themselves.
+fn first_cluster_key(keys: &Entries) -> Option<KeyFingerprint> {
+    Some(KeyFile::parse(keys.get("cluster.key")?).ok()?.first_key().fingerprint())
 }
 
 /// Returns the keys that other regions need, including ID keys that were added for a rotation.

@@ -9,6 +9,7 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::UnixTime;
 use sojourn_files::pem;
+use sojourn_node::internal::{KeyFile, KeyKind};
 use time::{Duration, OffsetDateTime};
 
 use super::claims::Claim;
@@ -178,11 +179,26 @@ fn second_region_shares_keys_and_trust_but_not_the_root_key() {
     assert_eq!(kubernetes.secrets.values().filter(has_root_key).count(), 1);
 }
 
+/// Takes the first step of a rotation in region us, and returns the new file.
+fn rotate_cluster_key(kubernetes: &mut Kubernetes) -> String {
+    let file = KeyFile::parse(&kubernetes.entry("us/s-keys", "cluster.key")).unwrap();
+    let text = file.advance(KeyKind::Cluster, [7; 32]).unwrap().to_text().to_string();
+    kubernetes
+        .secrets
+        .get_mut(&id("us/s-keys"))
+        .unwrap()
+        .entries
+        .insert("cluster.key".to_owned(), text.clone());
+    text
+}
+
 #[test]
 fn a_region_of_another_cluster_cannot_join() {
     let mut kubernetes = Kubernetes::with_first_region();
     kubernetes.run("us", "--region us").unwrap();
     kubernetes.copy_join_secret();
+    assert_fails(kubernetes.run("us", US), "different cluster keys");
+    rotate_cluster_key(&mut kubernetes);
     assert_fails(kubernetes.run("us", US), "different cluster keys");
 }
 
@@ -191,15 +207,9 @@ fn rotated_cluster_key_is_kept_although_the_join_secret_predates_it() {
     let mut kubernetes = Kubernetes::with_first_region();
     kubernetes.copy_join_secret();
     kubernetes.run("us", US).unwrap();
-    let keyring = "[[key]]\nsecret = \"00\"\n";
-    kubernetes
-        .secrets
-        .get_mut(&id("us/s-keys"))
-        .unwrap()
-        .entries
-        .insert("cluster.key".to_owned(), keyring.to_owned());
+    let rotated = rotate_cluster_key(&mut kubernetes);
     assert_eq!(kubernetes.run("us", US), Ok(Vec::new()));
-    assert_eq!(kubernetes.entry("us/s-keys", "cluster.key"), keyring);
+    assert_eq!(kubernetes.entry("us/s-keys", "cluster.key"), rotated);
 }
 
 #[test]
