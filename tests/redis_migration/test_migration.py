@@ -14,6 +14,7 @@ from tests.redis_migration.users import Cohort
 from tests.support.cluster import Cluster
 from tests.support.polling import wait_until
 from tests.support.processes import run_combined
+from tests.support.pseudo_terminal import PseudoTerminal
 from tests.support.resp import Client
 
 # The permissions that the guide lists.
@@ -212,6 +213,13 @@ def test_types_and_ttls(servers):
     assert "--overwrite" in migration.once(code=1), "an export without state must be rejected"
     sojourn("DEL", "app:types:hash")
     sojourn("SET", "app:types:sliding", "newer")
+    with PseudoTerminal(*migration.arguments("--overwrite")) as terminal:
+        assert terminal.asks(), terminal.screen
+        assert "add 0, replace 1 and delete 1 keys" in terminal.screen
+        assert "Apply this to Redis at 127.0.0.1" in terminal.screen
+        assert terminal.finish("\x03") == 1, "Ctrl-C"
+    assert '"count": 2' in migration.once("--overwrite", "--dry-run")
+    assert redis("EXISTS", "app:types:hash") == 1 and not migration.state.exists(), "a preview has changed something"
     migration.once("--overwrite")
     assert redis("EXISTS", "app:types:hash") == 0, "a logged-out session after an export without state"
     assert redis("GET", "app:types:sliding") == "newer", "a changed session after an export without state"
@@ -238,8 +246,10 @@ def test_skipped_keys_and_guards(servers):
     assert "--mass-deletion" in migration.once(code=1), "a flush must stop the import"
     migration.once("--overwrite", code=1)
     assert sojourn("EXISTS", *keys) == 20, "keys after a flush of Redis"
-    migration.once("--mass-deletion", "apply")
-    assert sojourn("EXISTS", *keys) == 0, "keys after the flush was accepted"
+    for answer, status, remaining in (("n\n", 1, 20), ("y\n", 0, 0)):
+        with PseudoTerminal(*migration.arguments("--mass-deletion", "apply")) as terminal:
+            assert terminal.asks() and "up to 20 may end" in terminal.screen, terminal.screen
+            assert (terminal.finish(answer), sojourn("EXISTS", *keys)) == (status, remaining)
     migration.start()
     migration.wait_for_passes(1)
     assert "another migration" in migration.once(code=1), "the state file must be locked"

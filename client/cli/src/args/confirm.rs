@@ -1,8 +1,8 @@
-//! The options of the commands that end many sessions or drop settings.
+//! The options of the commands that end many sessions, drop settings or change nodes.
 
 use clap::Args;
 
-#[derive(Args, Clone, Copy, Debug)]
+#[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct ConfirmArgs {
     /// Show the plan without changing anything.
     #[arg(long)]

@@ -96,6 +96,8 @@ pub(crate) struct MigrationArgs {
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) reconnect_timeout: Option<Duration>,
     #[command(flatten)]
+    pub(crate) confirm: super::ConfirmArgs,
+    #[command(flatten)]
     pub(crate) connection: RedisConnectionArgs,
 }
 

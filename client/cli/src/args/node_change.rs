@@ -9,12 +9,8 @@ use sojourn_files::quantity::parse_duration;
 /// nodes.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct MembershipChangeFlags {
-    /// Show the plan without changing anything.
-    #[arg(long)]
-    pub(crate) dry_run: bool,
-    /// Skip the confirmation prompt.
-    #[arg(long, short)]
-    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) confirm: super::ConfirmArgs,
     /// Exit with code 5 if a step takes longer than this; the change continues [default: no limit].
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,

@@ -10,7 +10,7 @@ use sojourn_toolkit::output::Output;
 
 use crate::confirm::{Plan, SettingChange, find_similar_name};
 
-/// The entry whose grants apply to each client that has no entry of its own.
+/// The entry whose grants apply to each client without its own entry.
 const ANY_CLIENT: &str = "*";
 
 pub(super) struct PreviousGrants {

@@ -45,6 +45,10 @@ impl ClusterIdentity {
         })
     }
 
+    pub(super) fn of_store(name: &str, address: &str) -> Self {
+        Self { name: name.to_owned(), context: None, addresses: vec![address.to_owned()], data_dir: None }
+    }
+
     pub(super) fn to_line(&self) -> String {
         let origin = match (&self.data_dir, &self.context) {
             (Some(dir), _) => format!(" (local, in {})", dir.display()),

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `record`, `plan` | Decide what to do with a key. They are pure. |
 //! | `pass` | Visits all keys in batches, and reconnects. |
+//! | `preview` | Asks before a pass replaces or deletes keys. |
 //! | `store` | Reads keys, and writes them with compare-and-set. |
 //! | `endpoint`, `deployment`, `topology` | Reach standalone servers, Sentinel masters and clusters. |
 //! | `state`, `report` | Write the state file and the report. |
@@ -21,6 +22,7 @@ mod key_type;
 mod large_copy;
 mod pass;
 mod plan;
+mod preview;
 mod record;
 mod report;
 mod state;
@@ -90,6 +92,7 @@ fn run(
     }
     let state_path = args.state.clone().map_or_else(|| binding.default_path(), Ok)?;
     let report_path = with_suffix(&state_path, ".report");
+    let target_address = binding.addresses[source.other()].clone();
     let state = State::open(&state_path, binding, args.addresses_changed)?;
     if source == Side::Sojourn && !state.existed && !args.overwrite && !args.verify {
         return Err(MigrationError::fatal(format!(
@@ -111,9 +114,12 @@ fn run(
         state_path.display()
     ));
     let mut migration = Migration { args, source, stores, state, output, interrupt };
+    if !migration.review(&target_address)? {
+        return Ok(());
+    }
     let mut last_counts = Counts::default();
     let mut run_passes = || loop {
-        let report = migration.run_pass()?;
+        let report = migration.run_pass(args.verify)?;
         report.write(&report_path)?;
         last_counts = report.counts;
         output.print_line(last_counts.describe());

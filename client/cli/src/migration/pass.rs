@@ -47,6 +47,7 @@ struct ServerTally {
 
 struct Pass<'m, 'a> {
     migration: &'m mut Migration<'a>,
+    is_read_only: bool,
     report: PassReport,
     visited: HashSet<Bytes>,
     /// The keys that disappeared, which wait for the check against mass deletions.
@@ -67,10 +68,11 @@ impl Migration<'_> {
         }
     }
 
-    pub(super) fn run_pass(&mut self) -> MigrationResult<PassReport> {
+    pub(super) fn run_pass(&mut self, is_read_only: bool) -> MigrationResult<PassReport> {
         let mut pass = Pass {
             spinner: ProgressSpinner::new(self.output),
             migration: self,
+            is_read_only,
             report: PassReport::default(),
             visited: HashSet::new(),
             deferred: Vec::new(),
@@ -241,6 +243,7 @@ impl Pass<'_, '_> {
         let mut sightings = Vec::new();
         let mut records = Vec::new();
         let mut writes = Vec::new();
+        let mut pending = self.report.pending;
         for ((key, redis), sojourn) in keys.iter().zip(&in_redis).zip(&in_sojourn) {
             let snapshots = match (redis, sojourn) {
                 (Ok(redis), Ok(sojourn)) => Pair([redis, sojourn]),
@@ -270,17 +273,19 @@ impl Pass<'_, '_> {
             let (action, record) = plan(record, &observed, policy, now_ms);
             if record.pending.is_none() {
                 outcomes.push((key, Ok(action)));
-            } else if args.verify {
+            } else if self.is_read_only {
+                pending.add(action, observed[target].expiry().is_some());
                 outcomes.push((key, Err(Reason::Different)));
             } else {
                 writes.push(Write { key, action, source: snapshots[source], target: snapshots[target] });
             }
             records.push((key.clone(), record));
         }
-        if !args.verify {
+        if !self.is_read_only {
             state.save(records)?;
             outcomes.extend(write_and_read_back(&mut stores[target], state, &writes)?);
         }
+        self.report.pending = pending;
         for (key, side, address, is_gone) in sightings {
             let tally = self.tallies.entry((side, address)).or_default();
             if is_gone {

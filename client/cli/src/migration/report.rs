@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde_json::json;
 use sojourn_toolkit::error::CliError;
 
+use super::plan::Action;
 use super::state::replace_private_file;
 
 /// Why a key is in the report.
@@ -59,9 +60,29 @@ impl Counts {
     }
 }
 
+/// The writes that a read-only pass has left out, except for those that only change a TTL.
+#[derive(Clone, Copy, Default)]
+pub(super) struct PendingWrites {
+    pub(super) added: u64,
+    pub(super) replaced: u64,
+    pub(super) deleted: u64,
+}
+
+impl PendingWrites {
+    pub(super) fn add(&mut self, action: Action, is_in_target: bool) {
+        match action {
+            Action::Copy(_) if is_in_target => self.replaced += 1,
+            Action::Copy(_) => self.added += 1,
+            Action::Delete => self.deleted += 1,
+            Action::InSync | Action::Ignore | Action::Keep | Action::Conflict | Action::SetExpiry(_) => {}
+        }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct PassReport {
     pub(super) counts: Counts,
+    pub(super) pending: PendingWrites,
     pub(super) keys: Vec<(Bytes, Reason)>,
 }
 

@@ -85,11 +85,11 @@ impl<'a> MembershipCommand<'a> {
     /// if confirmed, `false` for a dry run, and an error if the user declines.
     async fn confirm_change(&self, plan: &MembershipChangePreview, question: &str) -> Result<bool, CliError> {
         plan.print(self.output);
-        if self.flags.dry_run {
+        if self.flags.confirm.dry_run {
             self.output.print_json(&json!({ "plan": plan.to_json(), "made": false }));
             return Ok(false);
         }
-        if !self.flags.yes {
+        if !self.flags.confirm.yes {
             let alternative = "add --yes to apply the change, or --dry-run to preview it";
             require_confirmation(question, alternative, self.output).await?;
         }
@@ -99,7 +99,7 @@ impl<'a> MembershipCommand<'a> {
     /// Finishes a command whose change an earlier run has already submitted. A dry run has no plan to show,
     /// and must not wait for that change.
     async fn follow_earlier_change(&self) -> Result<(), CliError> {
-        if self.flags.dry_run {
+        if self.flags.confirm.dry_run {
             self.output.print_json(&json!({ "plan": null, "made": false }));
             return Ok(());
         }
@@ -158,7 +158,7 @@ pub(crate) async fn drain_node(
     let change = build_node_change_request(&MembershipChangeTarget::Node(node.clone()), action);
     let plan = MembershipChangePreview::fetch(client, &snapshot, &change).await?;
     // If an earlier run already submitted the change, skip ahead to waiting for it.
-    if node.state() == desired_state && !flags.dry_run {
+    if node.state() == desired_state && !flags.confirm.dry_run {
         output.print_note(format!("{name} is already {}", node_state_name(node.state)));
     } else {
         if !command.confirm_change(&plan, &question).await? {
@@ -244,7 +244,7 @@ async fn drain_and_remove(
     let running: Vec<Member> = nodes.iter().filter(|node| snapshot.is_reachable(node)).cloned().collect();
     let removal = NodeChange { accept_loss, ..build_node_change_request(&target, NodeAction::Remove) };
     let plan = MembershipChangePreview::fetch(command.client, snapshot, &removal).await?;
-    if plan.would_lose_partitions() && !accept_loss && !command.flags.dry_run {
+    if plan.would_lose_partitions() && !accept_loss && !command.flags.confirm.dry_run {
         plan.print(command.output);
         return Err(CliError::RejectedByCluster {
             reason: "LAST_REPLICA".to_owned(),
@@ -340,7 +340,7 @@ pub(crate) async fn replace_node(
         command.submit_change(&removal).await?;
         plan = Some(removal_plan);
     }
-    if flags.dry_run {
+    if flags.confirm.dry_run {
         return command.follow_earlier_change().await;
     }
     MembershipChangeMonitor::new(&command).wait_for_join(name).await?;
@@ -369,7 +369,7 @@ pub(crate) async fn reweight_node(
     };
     let plan = MembershipChangePreview::fetch(client, &snapshot, &change).await?;
     let question = format!("Change the weight of {name} from {} to {}?", node.weight, args.weight);
-    if node.weight == args.weight && !flags.dry_run {
+    if node.weight == args.weight && !flags.confirm.dry_run {
         output.print_note(format!("{name} already has this weight"));
     } else {
         if !command.confirm_change(&plan, &question).await? {

@@ -1,0 +1,39 @@
+//! Shows what a pass would replace and delete in its target, and asks the operator first.
+
+use tokio::runtime::Handle;
+
+use super::error::{MigrationError, MigrationResult};
+use super::pass::Migration;
+use super::record::Side;
+use crate::args::MassDeletion;
+use crate::confirm::{Plan, SessionCount};
+
+impl Migration<'_> {
+    /// Returns whether to run the passes. `address` is that of the target.
+    pub(super) fn review(&mut self, address: &str) -> MigrationResult<bool> {
+        let args = self.args;
+        // Other passes only carry over the source's own changes.
+        let may_end_sessions = args.overwrite || args.mass_deletion == Some(MassDeletion::Apply);
+        let is_wanted = args.confirm.dry_run || may_end_sessions && args.confirm.wants_plan();
+        if args.verify || !is_wanted {
+            return Ok(true);
+        }
+        let pending = self.run_pass(true)?.pending;
+        let ended = pending.replaced + pending.deleted;
+        let plan = Plan {
+            sessions: SessionCount::Exact(ended).as_upper_bound(),
+            is_destructive: ended > 0,
+            ..Plan::new(format!(
+                "add {}, replace {} and delete {} keys with the prefix {:?}",
+                pending.added, pending.replaced, pending.deleted, args.prefix
+            ))
+        };
+        let store = if self.source == Side::Redis { "Sojourn" } else { "Redis" };
+        Handle::current().block_on(async {
+            tokio::select! {
+                review = args.confirm.review_store(&plan, store, address, self.output) => Ok(review?),
+                _ = tokio::signal::ctrl_c() => Err(MigrationError::Interrupted),
+            }
+        })
+    }
+}
