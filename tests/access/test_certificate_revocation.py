@@ -235,6 +235,23 @@ def test_client_certificates(binaries, tmp_path, stack):
     assert outcome(node, old / "application") == REVOKED
 
 
+def test_node_must_have_the_certificate_to_keep(binaries, tmp_path, stack):
+    cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=3)).start(SMALL)
+    node = cluster.nodes[2]
+    old = copy_credentials(node, tmp_path / "old")
+    renewed = shutil.copytree(cluster.data, tmp_path / "copy/sojourn-data", ignore=shutil.ignore_patterns("data"))
+    run("sojourn", "prepare", renewed, "--renew")
+    keep = ("--node", node.name, "--keep", renewed / "nodes" / node.name / "tls/node.pem")
+    assert "still uses an older certificate" in rejection(cluster, *keep, status=1)
+    assert outcome(cluster.nodes[0], old) == "OK"
+    shutil.copytree(keep[-1].parent, node.directory / "tls", dirs_exist_ok=True)
+    node.process.send_signal(signal.SIGHUP)
+    wait_until("the node has reloaded it", lambda: "reloaded the TLS certificates" in node.log.read_text())
+    revoke(cluster, *keep, "--wait=all")
+    assert outcome(cluster.nodes[0], old) == REVOKED
+    cluster.settle()
+
+
 def test_revoked_node_stops_without_a_raft_leader_and_is_diagnosed(binaries, tmp_path, stack):
     cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=2, us=2)).start(SMALL, with_wan=True)
     *_, survivor, stolen = cluster.nodes

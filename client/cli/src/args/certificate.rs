@@ -40,7 +40,7 @@ pub(crate) struct RevokeCertificateArgs {
     /// Revoke only the certificates that were issued before the one in this PEM file.
     #[arg(long, conflicts_with = "file", value_name = "FILE")]
     pub(crate) keep: Option<PathBuf>,
-    /// Accept an unknown name, a name with a new certificate since its revocation, or the loss of the Raft majority.
+    /// Accept an unknown name, a name with a new certificate since its revocation, a node that lacks the one to keep, or the loss of the Raft majority.
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]

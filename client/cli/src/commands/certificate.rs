@@ -11,14 +11,15 @@ use sojourn_client::access_types::{
 };
 use sojourn_client::cluster_types::{Member, NodeState};
 use sojourn_files::{pem, text};
-use sojourn_node::internal::RevocationSet;
+use sojourn_node::internal::{CertificateInfo, RevocationSet};
 use sojourn_node::security::PeerIdentity;
-use sojourn_toolkit::cluster::ClusterLocation;
+use sojourn_toolkit::cluster::{ClusterLocation, NodeEntry};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::{Output, Table};
 
 use crate::args::{CertificateCommand, RevokeCertificateArgs};
+use crate::confirm::look_up;
 use crate::time_format::format_datetime;
 
 /// How many digits of a key's hash a table shows.
@@ -61,6 +62,7 @@ async fn revoke(
         scope = format!("the certificates older than {}", path.display());
     }
     let mut state = target.load_cluster_state().await?;
+    let node = state.nodes.iter().find(|node| node.name == request.node).cloned();
     // A stolen node could claim to be the only one, and confirm the revocation without applying it.
     if state.nodes.iter().any(|node| node.name != request.node) {
         state.nodes.retain(|node| node.name != request.node);
@@ -68,6 +70,11 @@ async fn revoke(
         return Err(CliError::Other(format!("found no other node that could revoke {}", request.node)));
     }
     let cluster = args.change.connect_to(&state).await?;
+    if let Some(node) = node.filter(|_| !args.force)
+        && let Ok(keep) = CertificateInfo::parse(&request.keep, &state.cluster_id)
+    {
+        check_node_has_loaded(&cluster, &node, &keep).await?;
+    }
     let response = cluster.revoke_certificate(request.clone()).await?;
     let (kind, name) =
         if request.node.is_empty() { ("client", &request.client) } else { ("node", &request.node) };
@@ -88,6 +95,23 @@ async fn revoke(
         output.print_note(format!("unless {name} is already removed, run `sojourn node remove {name}` next"));
     }
     args.change.report(&response, json!({ "owner": format!("{kind}/{name}") }), output)
+}
+
+/// Only the node knows which certificate it has loaded, because its connections outlive a renewal. A node that does not
+/// respond cannot delay a revocation.
+async fn check_node_has_loaded(
+    cluster: &Client,
+    node: &NodeEntry,
+    keep: &CertificateInfo,
+) -> Result<(), CliError> {
+    let report = look_up(cluster.list_certificates_at(&node.address)).await.unwrap_or_default();
+    if report.nodes.iter().any(|used| used.node == node.name && used.issued_at_ms < keep.issued_at_ms) {
+        return Err(CliError::ChecksFailed(format!(
+            "{} still uses an older certificate, so it would stop; install the new one first, or add --force",
+            node.name
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the first certificate of a PEM file in DER format, and its identity.

@@ -122,6 +122,8 @@ fn nodes_with_the_same_problem_share_a_finding() {
         headlines_after(|it| it.certificate_expires_at_ms = 9 * DAY_MS),
         ["ap-1, ap-2: the certificate expires soon (in 9 days, in 9 days)"]
     );
+    let after_expiry = diagnose_cluster(&cluster_views(&[], &[]), 366 * DAY_MS);
+    assert!(after_expiry[0].summary_line().contains("the certificate has expired"));
     assert_eq!(
         headlines_after(|it| (it.disk_bytes, it.disk_free_bytes) = (5 << 30, Some(4 << 30))),
         ["ap-1, ap-2: disk space is low (4.0 GiB free, 4.0 GiB free)"]
