@@ -33,7 +33,7 @@ shift
 "$KUBECTL" "$verb" --help "$@" >/dev/null
 echo "$verb $*" >>calls
 case $verb in
-  get) cat nodes ;;
+  get) if [ "$1" = statefulset ]; then cat nodes; elif [ -e is-isolated ]; then echo deployment.apps/"$2"; fi ;;
   exec) shift 2; "$@" ;;
   scale) [ ! -e has-changed ] ;;
 esac
@@ -149,6 +149,19 @@ def test_autoscaler_owns_the_replica_count(objects):
     assert of_kind("ScaledObject", objects)["spec"]["scaleTargetRef"]["name"] == "eu"
 
 
+def test_isolation_takes_the_operator_certificate_from_the_nodes(kubectl: str, source: Path) -> None:
+    overlay = source / "eu/kustomization.yaml"
+    overlay.write_text(overlay.read_text() + "  - ../redis\n  - ../isolation\n")
+    objects = render(kubectl, source, "eu")
+    nodes, operator = (of_kind(kind, objects) for kind in ("StatefulSet", "Deployment"))
+    node_pod, operator_pod = (it["spec"]["template"]["spec"] for it in (nodes, operator))
+    assert "operator" not in str(node_pod)
+    assert {it["name"] for it in node_pod["volumes"]} == {"configuration", "cluster-key", "certificate", "redis"}
+    assert [it["name"] for it in operator_pod["volumes"]] == ["operator"]
+    assert operator["metadata"]["namespace"] == nodes["metadata"]["namespace"]
+    assert operator_pod["containers"][0]["image"] == node_pod["containers"][0]["image"]
+
+
 def test_base_has_no_http_port(kubectl: str, source: Path) -> None:
     assert not re.search(r"\b7301\b", str(render(kubectl, source, "eu")))
 
@@ -210,12 +223,15 @@ def test_scale_in(source: Path, kubectl: str, cluster: Cluster) -> None:
     nodes.write_text("4")
     removes = [
         asks,
+        "get deployment sojourn-operator --ignore-not-found --output name",
         "exec eu-0 -- sojourn node remove eu-3 --yes --wait 1h",
         "delete pvc data-eu-3 --ignore-not-found --wait=false",
         "scale statefulset eu --current-replicas 4 --replicas 3",
     ]
     said, made = scale_in()
     assert "already removed" not in said and made == removes, made
+    (folder / "is-isolated").touch()
+    removes[2] = removes[2].replace("eu-0", "deployment.apps/sojourn-operator")
     said, made = scale_in()
     assert "eu-3 is already removed" in said and made == removes, made
     (folder / "has-changed").touch()

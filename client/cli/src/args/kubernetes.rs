@@ -43,6 +43,9 @@ Example:
     CheckHttp(CheckHttpArgs),
     /// Wait up to 10 minutes until a region's nodes are ready.
     Wait(WaitForRegionArgs),
+    /// Do nothing until stopped, so that `kubectl exec` can use this pod's certificate.
+    #[command(after_help = "Example:\n  sojourn kubernetes idle")]
+    Idle,
 }
 
 /// The arguments of `sojourn kubernetes secrets`.

@@ -59,6 +59,7 @@ pub(crate) async fn run(
         KubernetesCommand::CheckRedis(args) => check_redis::run(&args, output),
         KubernetesCommand::CheckHttp(args) => check_http::run(&args, output).await,
         KubernetesCommand::Wait(args) => wait::run(&resolve_target()?, &args, output).await,
+        KubernetesCommand::Idle => until_stopped(std::future::pending(), true).await,
     }
 }
 
