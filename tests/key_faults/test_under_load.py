@@ -11,7 +11,7 @@ from tests.support.polling import wait_until
 from tests.support.processes import run_combined
 
 # With a replication factor of three, eu forwards requests. Only eu has disk keys, so the cluster key encrypts us.
-REGIONS = {"eu": 4, "us": 2}
+REGIONS = {"eu": 5, "us": 2}
 
 
 @pytest.mark.parametrize("kind", ["cluster", "signing", "disk"])

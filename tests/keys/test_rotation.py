@@ -1,6 +1,8 @@
 """`sojourn keys rotate`, step by step on one cluster. The suite `key_faults` repeats it under load and faults."""
 
 import json
+import os
+import shlex
 import shutil
 from types import SimpleNamespace
 
@@ -73,6 +75,19 @@ def test_wrong_files_change_nothing(cluster, before, directory):
     assert "this is the cluster key file" in rotate(cluster, "disk", file=directory / "cluster.key", status=1)
     assert foreign.read_text() == content
     assert {keys["revision"] for keys in loaded_keys(cluster).values()} == {0}
+
+
+def test_unusable_status_command_changes_nothing(cluster, directory):
+    file = directory / "cluster.key"
+    content = file.read_text()
+    for command, message in [
+        ("echo no such pod >&2; exit 7", "no such pod (exit status: 7)"),
+        (f"cat {file}", "must print only"),
+        ("echo '{\"nodes\": []}'", "must print only"),
+    ]:
+        output = rotate(cluster, "cluster", "--status-command", command, status=3)
+        assert message in output and content.strip() not in output
+    assert file.read_text() == content
 
 
 def test_without_an_install_command_it_waits_for_each_copy(cluster, directory):
@@ -159,6 +174,40 @@ def test_disk_key_rotates_only_where_it_is_used(cluster, before, directory):
     install(directory / "disk.key", "disk.key", [us])
     us.restart()
     assert Api(cluster, us).get(before.session) == {"card": "1"}
+
+
+def test_status_command_replaces_the_connection(cluster, directory):
+    """Every other poll fails, as it does while a pod is replaced."""
+    status = shlex.join(map(str, [*cluster.command, "keys", "status", "--json"]))
+    options = ["--status-command", f"if mkdir {directory}/polled; then {status}; else ! rmdir {directory}/polled; fi"]
+    options += ["--file", directory / "disk.key", "--install", install_command(cluster, "disk.key")]
+    output = run_combined(cluster.binaries / "sojourn", "keys", "rotate", "disk", *options, cwd=cluster.binaries)
+    assert "waiting for the cluster" in output
+    assert "rotated the disk key on 1 node" in output
+
+
+def test_disk_key_that_changes_during_a_start_is_applied_before_it_is_reported(cluster, before, directory):
+    _, us = cluster.nodes
+    command = [*cluster.command, "keys", "rotate", "disk", "--file", directory / "disk.key", "--wait=0s"]
+    run_combined(*command, status=5)
+    us.kill()
+    # The node first reads this file after it has opened its database, and waits for a pipe's writer.
+    api_keys = cluster.data / "api-keys.toml"
+    pipe = directory / "api-keys.toml"
+    os.mkfifo(pipe)
+    us.config.write_text(us.config.read_text().replace(str(api_keys), str(pipe)))
+    us.start(us.binaries)
+    with pipe.open("w"):
+        install(directory / "disk.key", "disk.key", [us])
+        pipe.unlink()
+        shutil.copy(api_keys, pipe)
+    us.wait_until_ready()
+    wait_until("the old key is retired", lambda: "step 2 of 2" in run_combined(*command, status=5))
+    us.kill()
+    install(directory / "disk.key", "disk.key", [us])
+    us.restart()
+    assert Api(cluster, us).get(before.session) == {"card": "1"}
+    assert "rotated the disk key" in run_combined(*command)
 
 
 def assert_start_fails(node, message):

@@ -117,7 +117,7 @@ async fn run_command(cli: Cli, selector: Option<ClusterSelector>, output: &Outpu
         }
         Command::RedisRule(command) => commands::redis_rule::run(&resolve_target()?, command, output).await,
         Command::Audit(command) => commands::audit::run(command, output),
-        Command::Keys(command) => keys::run(&resolve_target()?, command, output).await,
+        Command::Keys(command) => keys::run(resolve_target, command, output).await,
         Command::Check(CheckCommand::Redis(args)) => {
             migration::check(args, resolve_target, selector.is_some(), output).await
         }

@@ -9,7 +9,7 @@ from collections import Counter
 
 import pytest
 
-from tests.engines.kubernetes.engine import HERE, IMAGE, TIMEOUT_S, Engine, wait_on_kubernetes
+from tests.engines.kubernetes.engine import CONTROLLER, GUIDE, HERE, IMAGE, TIMEOUT_S, Engine, wait_on_kubernetes
 from tests.engines.kubernetes.load import Load, find_wrong_sessions
 
 REGIONS = ("eu", "us")
@@ -120,6 +120,40 @@ def test_scale_out(engine: Engine) -> None:
     engine.helm("upgrade", "eu", "--reuse-values", "--set=replicas=5")
     engine.wait_for_nodes(5)
     assert old_pods < engine.pod_uids("eu"), "scaling out restarted a pod"
+
+
+@pytest.mark.usefixtures("under_load")
+@pytest.mark.parametrize(
+    ("kind", "file"), [("signing", "cluster.key"), ("cluster", "cluster.key"), ("disk", "disk.key")]
+)
+def test_key_rotation(engine: Engine, kind: str, file: str) -> None:
+    """Follows the guide while eu has five nodes. No pod restarts."""
+
+    def keys_by_node() -> dict[str, object]:
+        status = engine.kubectl("us", "exec", CONTROLLER, "--", "sojourn", "keys", "status", "--json")
+        return {node["name"]: node["keys"][kind] for node in json.loads(status)["nodes"]}
+
+    old_keys, old_pods = keys_by_node(), engine.pod_uids("eu") | engine.pod_uids("us")
+    changes = {"rotate signing": f"rotate {kind} --jwks-cache 0s --token-lifetime 0s", "cluster.key": file}
+    output = engine.follow(GUIDE, "Rotate the cluster, signing or disk key", changes)
+    changed = [name for name, keys in keys_by_node().items() if keys != old_keys[name]]
+    assert f"rotated the {kind} key on {len(changed)} nodes" in output
+    assert len(changed) == (5 if kind == "disk" else 8)
+    assert old_pods == engine.pod_uids("eu") | engine.pod_uids("us")
+
+
+def test_install_key_rejects_other_and_earlier_files(engine: Engine) -> None:
+    before = engine.secret("us", "sojourn-keys")
+    (engine.sandbox.home / "first.key").write_text(engine.secret("us", "sojourn-join-us")["cluster.key"])
+    for file, message in (("disk.key", "shares no key"), ("first.key", "has a later or concurrent step")):
+        assert message in engine.sandbox.shell(f"KEY_FILE={file} deploy/helm/install-key sojourn-keys -n us", status=1)
+    assert engine.secret("us", "sojourn-keys") == before
+
+
+@pytest.mark.usefixtures("under_load")
+def test_pod_starts_with_the_rotated_keys(engine: Engine) -> None:
+    engine.kubectl("eu", "delete", "pod", "sojourn-eu-1")
+    engine.wait_for_nodes(5)
 
 
 @pytest.mark.usefixtures("under_load")

@@ -46,6 +46,9 @@ pub(crate) struct RotateKeyArgs {
     /// you copy the file].
     #[arg(long, value_name = "COMMAND")]
     pub(crate) install: Option<String>,
+    /// A shell command that prints `sojourn keys status --json`, for nodes that this machine cannot reach.
+    #[arg(long, value_name = "COMMAND", requires = "file")]
+    pub(crate) status_command: Option<String>,
     /// How long your token verifiers cache public keys. A new signing key is published that long before its first use.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "10m")]
     pub(crate) jwks_cache: Duration,

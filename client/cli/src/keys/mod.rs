@@ -1,7 +1,9 @@
 //! The `sojourn keys` command, which shows and rotates the nodes' keys.
 
+mod report;
 mod rollout;
 mod rotate;
+mod source;
 mod status;
 mod working_copy;
 
@@ -9,15 +11,22 @@ use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
+use self::source::ReportSource;
 use crate::args::KeysCommand;
 
 pub(crate) async fn run(
-    target: &ClusterLocation,
+    resolve_target: impl FnOnce() -> Result<ClusterLocation, CliError>,
     command: KeysCommand,
     output: &Output,
 ) -> Result<(), CliError> {
     match command {
-        KeysCommand::Status => status::run(target, output).await,
-        KeysCommand::Rotate(args) => rotate::run(target, &args, output).await,
+        KeysCommand::Status => status::run(&resolve_target()?, output).await,
+        KeysCommand::Rotate(args) => {
+            let source = match &args.status_command {
+                Some(command) => ReportSource::Command(command.clone()),
+                None => ReportSource::Cluster(resolve_target()?),
+            };
+            rotate::run(&source, &args, output).await
+        }
     }
 }

@@ -5,10 +5,10 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-use sojourn_client::cluster_types::{GetStatusResponse, KeyInfo, KeyStatus};
 use sojourn_node::api::internal::describe_keys;
 use sojourn_node::internal::{KeyFile, KeyKind, KeyState};
-use sojourn_toolkit::cluster::NodeStatusView;
+
+use super::report::{Key, KeyReport, LoadedKeys, NodeReport};
 
 /// Why a file cannot be rolled out to a cluster.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -35,30 +35,26 @@ pub(super) enum RolloutError {
 /// How far a file has reached the nodes that use it.
 #[derive(Default)]
 pub(super) struct Rollout<'a> {
-    pub(super) confirmed: Vec<(&'a NodeStatusView, &'a GetStatusResponse)>,
+    pub(super) confirmed: Vec<(&'a NodeReport, &'a KeyReport)>,
     /// The nodes that report an earlier step, or do not respond.
-    pub(super) pending: Vec<&'a NodeStatusView>,
+    pub(super) pending: Vec<&'a NodeReport>,
     /// Members that only the other nodes' statuses name, such as one that has just joined.
     pub(super) unlisted: BTreeSet<&'a str>,
 }
 
 impl<'a> Rollout<'a> {
-    pub(super) fn of(
-        file: &KeyFile,
-        kind: KeyKind,
-        views: &'a [NodeStatusView],
-    ) -> Result<Self, RolloutError> {
+    pub(super) fn of(file: &KeyFile, kind: KeyKind, reports: &'a [NodeReport]) -> Result<Self, RolloutError> {
         let mut rollout = Self::default();
-        for view in views {
-            let Ok(status) = &view.status else {
-                rollout.pending.push(view);
+        for report in reports {
+            let Some(status) = report.response() else {
+                rollout.pending.push(report);
                 continue;
             };
-            let peers = status.peers.iter().map(|peer| peer.name.as_str());
-            rollout.unlisted.extend(peers.filter(|name| views.iter().all(|it| it.node.name != *name)));
-            match has_loaded(file, kind, &view.node.name, status)? {
-                Some(true) => rollout.confirmed.push((view, status)),
-                Some(false) => rollout.pending.push(view),
+            let peers = status.peers.iter().map(String::as_str);
+            rollout.unlisted.extend(peers.filter(|name| reports.iter().all(|it| it.node.name != *name)));
+            match has_loaded(file, kind, &report.node.name, status)? {
+                Some(true) => rollout.confirmed.push((report, status)),
+                Some(false) => rollout.pending.push(report),
                 None => {}
             }
         }
@@ -74,12 +70,10 @@ impl<'a> Rollout<'a> {
 
     /// Names each node that has not confirmed the file, with the reason if it is known.
     pub(super) fn describe_pending(&self) -> String {
-        let describe = |view: &&NodeStatusView| match &view.status {
-            Err(_) => format!("{} (no response)", view.node.name),
-            Ok(status) => match status.reload_failures.iter().find(|failure| failure.setting == "keys") {
-                Some(failure) => format!("{} ({})", view.node.name, failure.error),
-                None => view.node.name.clone(),
-            },
+        let describe = |report: &&NodeReport| match report.response().map(|status| &status.reload_error) {
+            None => format!("{} (no response)", report.node.name),
+            Some(Some(error)) => format!("{} ({error})", report.node.name),
+            Some(None) => report.node.name.clone(),
         };
         let unlisted = self.unlisted.iter().map(|name| format!("{name} (address unknown)"));
         self.pending.iter().map(describe).chain(unlisted).collect::<Vec<_>>().join(", ")
@@ -99,10 +93,10 @@ impl<'a> Rollout<'a> {
         self.confirmed
             .iter()
             .find(|(_, status)| status.corrupt_databases > 0)
-            .map(|(view, _)| &*view.node.name)
+            .map(|(report, _)| &*report.node.name)
     }
 
-    fn keys(&self) -> impl Iterator<Item = &KeyStatus> {
+    fn keys(&self) -> impl Iterator<Item = &LoadedKeys> {
         self.confirmed.iter().filter_map(|(_, status)| status.keys.as_ref())
     }
 }
@@ -112,28 +106,29 @@ fn has_loaded(
     file: &KeyFile,
     kind: KeyKind,
     name: &str,
-    status: &GetStatusResponse,
+    status: &KeyReport,
 ) -> Result<Option<bool>, RolloutError> {
     // The previous release cannot read the rotated file, so no node may be able to return to it.
-    let keys = status.keys.as_ref().filter(|keys| !keys.index_keys.is_empty());
+    let keys = status.keys.as_ref().filter(|keys| !keys.index.is_empty());
     let keys = keys.ok_or_else(|| RolloutError::NotUpgraded(name.to_owned()))?;
-    let own = describe_keys(file, if kind == KeyKind::Disk { kind } else { KeyKind::Cluster });
-    let is_in_file = |key: &KeyInfo| own.iter().any(|it| it.fingerprint == key.fingerprint);
-    let is_cluster_key_file = keys.cluster_keys.first().is_some_and(is_in_file);
+    let describe = |kind| Key::list(describe_keys(file, kind));
+    let own = describe(if kind == KeyKind::Disk { kind } else { KeyKind::Cluster });
+    let is_in_file = |key: &Key| own.iter().any(|it| it.fingerprint == key.fingerprint);
+    let is_cluster_key_file = keys.cluster.first().is_some_and(is_in_file);
     if kind == KeyKind::Disk {
         let has_active_key =
-            keys.disk_keys.iter().any(|key| key.state == KeyState::Active.as_str() && is_in_file(key));
-        return match (keys.disk_keys.iter().any(is_in_file), has_active_key) {
+            keys.disk.iter().any(|key| key.state == KeyState::Active.as_str() && is_in_file(key));
+        return match (keys.disk.iter().any(is_in_file), has_active_key) {
             _ if is_cluster_key_file => Err(RolloutError::NotADiskKey),
             (false, _) => Ok(None),
             (true, false) => Err(RolloutError::OutdatedCopy(name.to_owned())),
-            (true, true) => Ok(Some(keys.disk_keys == own)),
+            (true, true) => Ok(Some(keys.disk == own)),
         };
     }
     if !is_cluster_key_file {
         return Err(RolloutError::OtherCluster(name.to_owned()));
     }
-    let is_equal = keys.cluster_keys == own && keys.signing_keys == describe_keys(file, KeyKind::Signing);
+    let is_equal = keys.cluster == own && keys.signing == describe(KeyKind::Signing);
     match keys.revision.cmp(&file.revision()) {
         Ordering::Less => Ok(Some(false)),
         Ordering::Equal if is_equal => Ok(Some(true)),

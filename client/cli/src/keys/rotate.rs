@@ -5,26 +5,26 @@ use std::time::Duration;
 
 use serde_json::json;
 use sojourn_node::internal::{KeyFile, KeyKind, RotationStep};
-use sojourn_toolkit::cluster::{ClusterLocation, NodeStatusView, fetch_member_views};
+use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::Output;
 use sojourn_toolkit::progress::ProgressSpinner;
 use tokio::time::Instant;
 
+use super::report::{NodeReport, Outcome};
 use super::rollout::Rollout;
+use super::source::ReportSource;
 use super::working_copy::WorkingCopy;
 use crate::args::{RotateKeyArgs, RotatedKey};
-use crate::commands::members::REQUEST_TIMEOUT;
 use crate::time_format::format_duration_ms;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A waiting period lasts up to an hour, and needs no frequent polls.
 const WAITING_POLL_INTERVAL: Duration = Duration::from_secs(5);
 const INSTALL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 struct Rotation<'a> {
-    target: &'a ClusterLocation,
+    source: &'a ReportSource,
     args: &'a RotateKeyArgs,
     output: &'a Output,
     kind: KeyKind,
@@ -45,25 +45,25 @@ enum Progress {
 }
 
 pub(super) async fn run(
-    target: &ClusterLocation,
+    source: &ReportSource,
     args: &RotateKeyArgs,
     output: &Output,
 ) -> Result<(), CliError> {
     let started_at = host::now();
-    let mut rotation = Rotation::new(target, args, output)?;
+    let mut rotation = Rotation::new(source, args, output)?;
     let mut has_reached_cluster = false;
     let mut spinner: Option<ProgressSpinner> = None;
     let mut printed_reason = String::new();
     loop {
-        let progress = match fetch_member_views(target, REQUEST_TIMEOUT, false).await {
-            Ok(views) => {
+        let progress = match source.fetch().await {
+            Ok(reports) => {
                 has_reached_cluster = true;
-                rotation.poll(&views, &mut spinner).await?
+                rotation.poll(&reports, &mut spinner).await?
             }
             Err(error @ (CliError::ClusterUnreachable(_) | CliError::TimedOut(_))) if has_reached_cluster => {
                 Progress::Waiting {
                     reason: format!("waiting for the cluster: {error}"),
-                    poll_in: POLL_INTERVAL,
+                    poll_in: source.poll_interval(),
                 }
             }
             Err(error) => return Err(error),
@@ -94,19 +94,15 @@ pub(super) async fn run(
 }
 
 impl<'a> Rotation<'a> {
-    fn new(
-        target: &'a ClusterLocation,
-        args: &'a RotateKeyArgs,
-        output: &'a Output,
-    ) -> Result<Self, CliError> {
+    fn new(source: &'a ReportSource, args: &'a RotateKeyArgs, output: &'a Output) -> Result<Self, CliError> {
         let (kind, name) = match args.kind {
             RotatedKey::Cluster => (KeyKind::Cluster, "cluster"),
             RotatedKey::Signing => (KeyKind::Signing, "signing"),
             RotatedKey::Disk => (KeyKind::Disk, "disk"),
         };
-        let path = match (&args.file, target) {
+        let path = match (&args.file, source) {
             (Some(path), _) => path.clone(),
-            (None, ClusterLocation::Local(directory)) if kind != KeyKind::Disk => {
+            (None, ReportSource::Cluster(ClusterLocation::Local(directory))) if kind != KeyKind::Disk => {
                 directory.join("cluster.key")
             }
             _ => {
@@ -131,7 +127,7 @@ impl<'a> Rotation<'a> {
         }
         let install_retries = BTreeMap::new();
         Ok(Self {
-            target,
+            source,
             args,
             output,
             kind,
@@ -146,16 +142,18 @@ impl<'a> Rotation<'a> {
     /// Takes the next step if all nodes have the current one, and nothing needs the old key.
     async fn poll(
         &mut self,
-        views: &[NodeStatusView],
+        reports: &[NodeReport],
         spinner: &mut Option<ProgressSpinner>,
     ) -> Result<Progress, CliError> {
         // Reading the file after the statuses keeps a concurrent rotation of another key from looking like a conflict.
         let file = self.copy.read()?;
-        if !self.has_started && views.iter().all(|view| view.status.is_err()) {
-            let cause = views.iter().find_map(|view| view.status.as_ref().err()).cloned().unwrap_or_default();
-            return Err(CliError::ClusterUnreachable(format!("no node reported its status: {cause}")));
+        if !self.has_started
+            && reports.iter().all(|report| report.response().is_none())
+            && let Some(Outcome::Unreachable { error }) = reports.first().map(|report| &report.outcome)
+        {
+            return Err(CliError::ClusterUnreachable(format!("no node reported its status: {error}")));
         }
-        let rollout = Rollout::of(&file, self.kind, views).map_err(|error| {
+        let rollout = Rollout::of(&file, self.kind, reports).map_err(|error| {
             CliError::ChecksFailed(format!("cannot use {}: {error}", self.copy.path.display()))
         })?;
         if self.announced_revision != Some(file.revision()) {
@@ -170,7 +168,7 @@ impl<'a> Rotation<'a> {
                 rollout.describe_pending(),
                 rollout.confirmed.len()
             );
-            return Ok(Progress::Waiting { reason, poll_in: POLL_INTERVAL });
+            return Ok(Progress::Waiting { reason, poll_in: self.source.poll_interval() });
         }
         let step = file.next_step(self.kind);
         if step == RotationStep::Add && self.has_started {
@@ -254,22 +252,24 @@ impl<'a> Rotation<'a> {
         if let Some((number, action)) = step {
             self.output.print_line(format!("step {number} of {step_count}: {action}"));
         }
-        let nodes_read_this_file =
-            self.args.file.is_none() && matches!(self.target, ClusterLocation::Local(_));
+        // Only a local cluster has a default file.
+        let nodes_read_this_file = self.args.file.is_none();
         if self.args.install.is_none()
             && !nodes_read_this_file
-            && rollout.pending.iter().any(|it| it.status.is_ok())
+            && rollout.pending.iter().any(|it| it.response().is_some())
         {
             let path = self.copy.path.display();
             self.output.print_note(format!("copy {path} to {} on the nodes now", setting(self.kind)));
         }
     }
 
-    async fn install_on(&mut self, pending: &[&NodeStatusView], spinner: &mut Option<ProgressSpinner>) {
+    async fn install_on(&mut self, pending: &[&NodeReport], spinner: &mut Option<ProgressSpinner>) {
         let Some(command) = &self.args.install else { return };
         // A silent node may have another disk key, which the file must not overwrite.
-        for view in pending.iter().filter(|view| view.status.is_ok() || self.kind != KeyKind::Disk) {
-            let node = &view.node;
+        for report in
+            pending.iter().filter(|report| report.response().is_some() || self.kind != KeyKind::Disk)
+        {
+            let node = &report.node;
             let retry_at = self.install_retries.get(&node.name);
             if retry_at.is_some_and(|at| at.is_none_or(|at| at > host::now())) {
                 continue;

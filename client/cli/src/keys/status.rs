@@ -9,6 +9,7 @@ use sojourn_toolkit::cluster::{ClusterLocation, NodeStatusView, fetch_member_vie
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
+use super::report::NodeReport;
 use crate::commands::members::REQUEST_TIMEOUT;
 use crate::time_format::format_datetime;
 
@@ -134,22 +135,15 @@ fn disk_key_label(key: DiskKey) -> &'static str {
     }
 }
 
-fn loaded_keys_to_json(keys: &KeyStatus) -> Value {
-    let to_json = |key: &KeyInfo| json!({ "fingerprint": key.fingerprint, "state": key.state });
-    let [cluster, signing, disk] = key_lists(keys).map(|list| list.iter().map(to_json).collect::<Vec<_>>());
-    json!({ "revision": keys.revision, "cluster": cluster, "signing": signing, "disk": disk, "index": keys.index_keys })
-}
-
 fn node_keys_to_json(view: &NodeStatusView) -> Value {
-    let node = &view.node;
-    match &view.status {
-        Ok(status) => json!({
-            "name": node.name, "region": node.region, "key_fingerprint": status.key_fingerprint,
-            "disk_key": disk_key_label(status.disk_key()), "id_key_fingerprints": status.id_key_fingerprints,
-            "certificate_expires_at_ms": status.certificate_expires_at_ms, "keys": status.keys.as_ref().map(loaded_keys_to_json),
-        }),
-        Err(error) => json!({ "name": node.name, "region": node.region, "error": error }),
+    let mut node = json!(NodeReport::from(view));
+    if let Ok(status) = &view.status {
+        node["key_fingerprint"] = json!(status.key_fingerprint);
+        node["disk_key"] = json!(disk_key_label(status.disk_key()));
+        node["id_key_fingerprints"] = json!(status.id_key_fingerprints);
+        node["certificate_expires_at_ms"] = json!(status.certificate_expires_at_ms);
     }
+    node
 }
 
 #[cfg(test)]
