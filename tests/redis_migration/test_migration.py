@@ -242,7 +242,11 @@ def test_skipped_keys_and_guards(servers):
     assert [path.stat().st_mode & 0o777 for path in (report, migration.state)] == [0o600, 0o600], "file modes"
     with migration.state.open("a") as state:
         state.write("a torn li")
-    redis("FLUSHALL")
+    redis("DEL", keys[0])
+    with PseudoTerminal(*migration.arguments("--mass-deletion", "apply")) as terminal:
+        assert terminal.asks() and "up to 1 may end" in terminal.screen, terminal.screen
+        redis("FLUSHALL")
+        assert terminal.finish("y\n") == 1 and "than the plan showed" in terminal.screen, terminal.screen
     assert "--mass-deletion" in migration.once(code=1), "a flush must stop the import"
     migration.once("--overwrite", code=1)
     assert sojourn("EXISTS", *keys) == 20, "keys after a flush of Redis"

@@ -113,7 +113,7 @@ fn run(
         if state.existed { "resuming from" } else { "new state:" },
         state_path.display()
     ));
-    let mut migration = Migration { args, source, stores, state, output, interrupt };
+    let mut migration = Migration { args, source, stores, state, output, endings_max: None, interrupt };
     if !migration.review(&target_address)? {
         return Ok(());
     }

@@ -34,6 +34,8 @@ pub(super) struct Migration<'a> {
     pub(super) stores: Pair<Store>,
     pub(super) state: State,
     pub(super) output: &'a Output,
+    /// How many keys a pass may replace or delete, if the operator has seen a plan.
+    pub(super) endings_max: Option<u64>,
     /// Disconnected on Ctrl-C.
     pub(super) interrupt: Receiver<()>,
 }
@@ -231,7 +233,7 @@ impl Pass<'_, '_> {
     /// Reads, plans, writes and reads back one batch, and returns the keys to try again. It is safe to repeat
     /// after an error, because results are counted only at the end.
     fn sync_batch(&mut self, keys: &[Bytes], defers_losses: bool) -> MigrationResult<Vec<Bytes>> {
-        let Migration { args, source, stores, state, .. } = &mut *self.migration;
+        let Migration { args, source, stores, state, endings_max, .. } = &mut *self.migration;
         let source = *source;
         let target = source.other();
         let in_redis = stores[Side::Redis].read(keys)?;
@@ -243,7 +245,7 @@ impl Pass<'_, '_> {
         let mut sightings = Vec::new();
         let mut records = Vec::new();
         let mut writes = Vec::new();
-        let mut pending = self.report.pending;
+        let mut planned = self.report.planned;
         for ((key, redis), sojourn) in keys.iter().zip(&in_redis).zip(&in_sojourn) {
             let snapshots = match (redis, sojourn) {
                 (Ok(redis), Ok(sojourn)) => Pair([redis, sojourn]),
@@ -271,21 +273,28 @@ impl Pass<'_, '_> {
                 }
             }
             let (action, record) = plan(record, &observed, policy, now_ms);
+            planned.add(action, observed[target].expiry().is_some());
             if record.pending.is_none() {
                 outcomes.push((key, Ok(action)));
             } else if self.is_read_only {
-                pending.add(action, observed[target].expiry().is_some());
                 outcomes.push((key, Err(Reason::Different)));
             } else {
                 writes.push(Write { key, action, source: snapshots[source], target: snapshots[target] });
             }
             records.push((key.clone(), record));
         }
+        if endings_max.is_some_and(|max| planned.ending_count() > max) {
+            return Err(CliError::ChecksFailed(format!(
+                "far more keys have changed than the plan showed, so the pass has stopped after {}; run the command again",
+                self.report.counts.describe()
+            ))
+            .into());
+        }
         if !self.is_read_only {
             state.save(records)?;
             outcomes.extend(write_and_read_back(&mut stores[target], state, &writes)?);
         }
-        self.report.pending = pending;
+        self.report.planned = planned;
         for (key, side, address, is_gone) in sightings {
             let tally = self.tallies.entry((side, address)).or_default();
             if is_gone {

@@ -8,6 +8,9 @@ use super::record::Side;
 use crate::args::MassDeletion;
 use crate::confirm::{Plan, SessionCount};
 
+/// The source stays in use after the plan, so a pass may end twice as many sessions, and this many more.
+const UNPLANNED_ENDINGS_MAX: u64 = 10;
+
 impl Migration<'_> {
     /// Returns whether to run the passes. `address` is that of the target.
     pub(super) fn review(&mut self, address: &str) -> MigrationResult<bool> {
@@ -18,14 +21,15 @@ impl Migration<'_> {
         if args.verify || !is_wanted {
             return Ok(true);
         }
-        let pending = self.run_pass(true)?.pending;
-        let ended = pending.replaced + pending.deleted;
+        let planned = self.run_pass(true)?.planned;
+        let ended = planned.ending_count();
+        self.endings_max = Some(2 * ended + UNPLANNED_ENDINGS_MAX);
         let plan = Plan {
             sessions: SessionCount::Exact(ended).as_upper_bound(),
             is_destructive: ended > 0,
             ..Plan::new(format!(
                 "add {}, replace {} and delete {} keys with the prefix {:?}",
-                pending.added, pending.replaced, pending.deleted, args.prefix
+                planned.added, planned.replaced, planned.deleted, args.prefix
             ))
         };
         let store = if self.source == Side::Redis { "Sojourn" } else { "Redis" };

@@ -60,15 +60,20 @@ impl Counts {
     }
 }
 
-/// The writes that a read-only pass has left out, except for those that only change a TTL.
+/// The writes that a pass has planned, except for those that only change a TTL.
 #[derive(Clone, Copy, Default)]
-pub(super) struct PendingWrites {
+pub(super) struct PlannedWrites {
     pub(super) added: u64,
     pub(super) replaced: u64,
     pub(super) deleted: u64,
 }
 
-impl PendingWrites {
+impl PlannedWrites {
+    /// Returns how many sessions these writes may end.
+    pub(super) fn ending_count(self) -> u64 {
+        self.replaced + self.deleted
+    }
+
     pub(super) fn add(&mut self, action: Action, is_in_target: bool) {
         match action {
             Action::Copy(_) if is_in_target => self.replaced += 1,
@@ -82,7 +87,7 @@ impl PendingWrites {
 #[derive(Default)]
 pub(super) struct PassReport {
     pub(super) counts: Counts,
-    pub(super) pending: PendingWrites,
+    pub(super) planned: PlannedWrites,
     pub(super) keys: Vec<(Bytes, Reason)>,
 }
 
