@@ -106,6 +106,9 @@ def test_stolen_node_is_contained(binaries, tmp_path, stack):
     states = [(it["node"], it["state"], it["missing_revocations"]) for it in listed]
     assert states == [("eu-1", "valid", 0), ("eu-2", "valid", 0), ("eu-3", "revoked", None), ("us-1", "valid", 0)]
     assert ("operator", "node/eu-3", "OK") in audited(survivors, "RevokeCertificate")
+    # The node could still return with a new certificate, and without this change.
+    later = revoke(cluster, "--client=unknown", "--force", "--wait=all", status=5, timeout="2s")
+    assert confirmations(later) == {"eu": (2, 3), "us": (1, 1)}
     assert "certificate revoke" not in run_combined(*cluster.command, "node", "remove", "eu-3", "--yes")
 
     for node in survivors:
@@ -243,6 +246,9 @@ def test_node_must_have_the_certificate_to_keep(binaries, tmp_path, stack):
     run("sojourn", "prepare", renewed, "--renew")
     keep = ("--node", node.name, "--keep", renewed / "nodes" / node.name / "tls/node.pem")
     assert "still uses an older certificate" in rejection(cluster, *keep, status=1)
+    node.stop()
+    assert "does not respond" in rejection(cluster, *keep, status=1)
+    node.restart()
     assert outcome(cluster.nodes[0], old) == "OK"
     shutil.copytree(keep[-1].parent, node.directory / "tls", dirs_exist_ok=True)
     node.process.send_signal(signal.SIGHUP)
@@ -250,6 +256,10 @@ def test_node_must_have_the_certificate_to_keep(binaries, tmp_path, stack):
     revoke(cluster, *keep, "--wait=all")
     assert outcome(cluster.nodes[0], old) == REVOKED
     cluster.settle()
+
+    cluster.nodes[1].stop()
+    output = run_combined(*cluster.command, "certificate", "revoke", "--node", node.name, "--force", "--timeout=2s")
+    assert "only 1 of 3 Raft voters are connected" in output
 
 
 def test_revoked_node_stops_without_a_raft_leader_and_is_diagnosed(binaries, tmp_path, stack):

@@ -9,7 +9,7 @@ use sojourn_client::access_types::{
     CertificateRevocation, ListCertificatesRequest, ListCertificatesResponse, NodeCertificate,
     RevokeCertificateRequest,
 };
-use sojourn_client::cluster_types::{Member, NodeState};
+use sojourn_client::cluster_types::{GetStatusResponse, Member, NodeState};
 use sojourn_files::{pem, text};
 use sojourn_node::internal::{CertificateInfo, RevocationSet};
 use sojourn_node::security::PeerIdentity;
@@ -92,26 +92,48 @@ async fn revoke(
     }
     output.print_line(format!("revoked {scope} of {kind} {name}"));
     if args.node.is_some() && args.keep.is_none() {
-        output.print_note(format!("unless {name} is already removed, run `sojourn node remove {name}` next"));
+        suggest_removal(&cluster, name, &state.nodes, output).await;
     }
     args.change.report(&response, json!({ "owner": format!("{kind}/{name}") }), output)
 }
 
-/// Only the node knows which certificate it has loaded, because its connections outlive a renewal. A node that does not
-/// respond cannot delay a revocation.
+/// Only the node knows which certificate it has loaded, because its connections outlive a renewal.
 async fn check_node_has_loaded(
     cluster: &Client,
     node: &NodeEntry,
     keep: &CertificateInfo,
 ) -> Result<(), CliError> {
-    let report = look_up(cluster.list_certificates_at(&node.address)).await.unwrap_or_default();
-    if report.nodes.iter().any(|used| used.node == node.name && used.issued_at_ms < keep.issued_at_ms) {
-        return Err(CliError::ChecksFailed(format!(
-            "{} still uses an older certificate, so it would stop; install the new one first, or add --force",
-            node.name
-        )));
+    let is_older = |used: &NodeCertificate| used.node == node.name && used.issued_at_ms < keep.issued_at_ms;
+    let problem = match look_up(cluster.list_certificates_at(&node.address)).await {
+        Ok(report) if !report.nodes.iter().any(is_older) => return Ok(()),
+        Ok(_) => "still uses an older certificate, so it would stop; install the new one first",
+        Err(_) => {
+            "does not respond, and cannot start again unless it has the new certificate; start it first"
+        }
+    };
+    Err(CliError::ChecksFailed(format!("{} {problem}, or add --force", node.name)))
+}
+
+/// Tells the operator how to remove a revoked node. `others` are the remaining nodes. Those that are down do not prevent a
+/// revocation, which must also work during a network partition.
+async fn suggest_removal(cluster: &Client, name: &str, others: &[NodeEntry], output: &Output) {
+    output.print_note(format!("unless {name} is already removed, run `sojourn node remove {name}` next"));
+    let mut voters = look_up(cluster.members()).await.unwrap_or_default().members;
+    voters.retain(|member| member.voter);
+    let is_other_voter = |other: &str| other != name && voters.iter().any(|voter| voter.name == other);
+    let other_voters = others.iter().filter(|node| is_other_voter(&node.name));
+    let statuses = join_all(other_voters.map(|node| look_up(cluster.status(&node.address, false)))).await;
+    let count_connected = |status: &GetStatusResponse| {
+        1 + status.peers.iter().filter(|peer| peer.connected && is_other_voter(&peer.name)).count()
+    };
+    if let Some(connected) = statuses.iter().flatten().map(count_connected).max()
+        && 2 * connected <= voters.len()
+    {
+        output.print_note(format!(
+            "warning: only {connected} of {} Raft voters are connected, so the removal fails until a majority is back",
+            voters.len()
+        ));
     }
-    Ok(())
 }
 
 /// Returns the first certificate of a PEM file in DER format, and its identity.

@@ -58,7 +58,9 @@ impl AccessRuleService {
             ));
         }
         // This node may never have seen the certificate that it revokes by name.
-        let is_target = |node: &Node| only.is_none() && keep.is_none() && node.name == request.node;
+        let covers_all =
+            only.is_none() || self.tls.registry().newest_seen(&owner).is_some_and(|it| after.covers(&it));
+        let is_target = |node: &Node| covers_all && keep.is_none() && node.name == request.node;
         self.check_lockout(&after, caller, &is_target, request.force)?;
         let subject =
             only.as_ref().map_or_else(|| owner.clone(), |only| format!("{owner} {}", only.key_sha256));

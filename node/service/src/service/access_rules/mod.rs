@@ -143,7 +143,8 @@ impl AccessRuleService {
         Ok(pb::ChangeResponse { regions: regions.collect(), awaits_upgrade: false })
     }
 
-    /// Waits until every region has `write`, or the deadline is near. A revoked node can never confirm it.
+    /// Waits until every region has `write`, or the deadline is near. A node cannot confirm its own revocation. One that
+    /// was revoked earlier stays pending until it is removed, because it may return with a new certificate.
     async fn wait_for_all_regions(
         &self,
         write: &CommittedWrite,
@@ -155,9 +156,8 @@ impl AccessRuleService {
         let vector = coordinator
             .engine
             .make_logout_vector_comparable(partition, write.version_vector_covering_write());
-        let is_revoked = |node: &Node| is_target(node) || self.tls.registry().is_node_revoked(&node.name);
         let wait = deadline.remaining_wait_time(&*coordinator.env.clock);
-        self.service.replication.wait_for_all_replicas_except(partition, &vector, &is_revoked, wait).await
+        self.service.replication.wait_for_all_replicas_except(partition, &vector, is_target, wait).await
     }
 
     async fn write_rules(
