@@ -130,8 +130,15 @@ def test_key_rotation(engine: Engine, kind: str, file: str) -> None:
     """Follows the guide while eu has five nodes. No pod restarts."""
 
     def keys_by_node() -> dict[str, object]:
-        status = engine.kubectl("us", "exec", CONTROLLER, "--", "sojourn", "keys", "status", "--json")
-        return {node["name"]: node["keys"][kind] for node in json.loads(status)["nodes"]}
+        keys: dict[str, object] = {}
+
+        def have_all_responded() -> bool:
+            status = engine.kubectl("us", "exec", CONTROLLER, "--", "sojourn", "keys", "status", "--json")
+            keys.update({node["name"]: node["keys"][kind] for node in json.loads(status)["nodes"] if "keys" in node})
+            return len(keys) == 8
+
+        wait_on_kubernetes("all nodes report their keys", have_all_responded)
+        return keys
 
     old_keys, old_pods = keys_by_node(), engine.pod_uids("eu") | engine.pod_uids("us")
     changes = {"rotate signing": f"rotate {kind} --jwks-cache 0s --token-lifetime 0s", "cluster.key": file}
