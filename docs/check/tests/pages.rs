@@ -8,7 +8,7 @@ use sojourn_docs::{CodeBlock, PROGRAMS, Page, documented_commands, read_all_page
 
 /// Third-party tools that the documentation may use unchecked, because CI has no multi-machine cluster to run
 /// them against.
-const SYSTEM_PROGRAMS: [&str; 13] = [
+const SYSTEM_PROGRAMS: [&str; 14] = [
     "curl",
     "docker",
     "git",
@@ -22,6 +22,7 @@ const SYSTEM_PROGRAMS: [&str; 13] = [
     "ssh",
     "systemctl",
     "tar",
+    "umask",
 ];
 
 /// The scripts in `deploy/` and `.ci/` that CI runs or checks.
