@@ -114,7 +114,7 @@ async fn check_node_has_loaded(
     Err(CliError::ChecksFailed(format!("{} {problem}, or add --force", node.name)))
 }
 
-/// Tells the operator how to remove a revoked node. `others` are the remaining nodes. Those that are down do not prevent a
+/// Prints how to remove a revoked node. `others` are the remaining nodes. Those that are down do not prevent a
 /// revocation, which must also work during a network partition.
 async fn suggest_removal(cluster: &Client, name: &str, others: &[NodeEntry], output: &Output) {
     output.print_note(format!("unless {name} is already removed, run `sojourn node remove {name}` next"));
