@@ -14,11 +14,14 @@ const NODE_COUNT: u16 = 3;
 const FAULT_COUNT: u64 = 6;
 const TIME_BETWEEN_FAULT_STARTS_MS: u64 = 9_000;
 const CATCH_UP_DELAY_MS: u64 = 100;
+/// A save that follows a write in the other region waits this long between its claim and its commit.
+const REMOTE_WRITE_DELAY_MS: u64 = 150;
+const SLOW_LINK_LEAD_MS: u64 = 2_000;
 
 fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.use_one_large_and_one_small_region(NODE_COUNT, u32::from(NODE_COUNT));
-    builder.cluster_shape_mut().redis_web_users_per_region = 10;
+    builder.cluster_shape_mut().redis_web_users_per_region = 16;
     builder.add_background_workload();
     for number in 0..FAULT_COUNT {
         let start_ms = 3_000 + number * TIME_BETWEEN_FAULT_STARTS_MS;
@@ -26,6 +29,9 @@ fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
         let node = builder.random_node_in_region(0);
         let fault =
             if number % 3 == 2 { Fault::PowerLoss { node, torn: false } } else { Fault::Pause { node } };
+        let slow_link =
+            Fault::SlowLink { node: builder.random_node_in_region(1), by_ms: REMOTE_WRITE_DELAY_MS };
+        builder.begin_step_at_ms(start_ms - SLOW_LINK_LEAD_MS).ending_at_ms(start_ms).inject_fault(slow_link);
         builder.begin_step_at_ms(start_ms).ending_at_ms(end_ms).inject_fault(fault);
         // The node then reads the first attempt before it can learn of the retry.
         if number % 3 == 0 {

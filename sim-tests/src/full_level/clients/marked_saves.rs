@@ -16,6 +16,9 @@ const NAMESPACE: &str = "saves";
 const ATTRIBUTE: &str = "number";
 /// The others send the same key with each attempt.
 const MARKING_VISITOR_COUNT: u16 = 6;
+/// The others also write in the other region, so that their saves must wait for a causal token.
+const LOCAL_VISITOR_COUNT: u16 = 10;
+const REMOTE_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(200);
 const ATTEMPTS_MAX: usize = 30;
 const PAGE_INTERVAL: Duration = Duration::from_millis(60);
@@ -28,6 +31,7 @@ const PAUSE: Duration = Duration::from_secs(7);
 struct Visitor {
     context: ClientContext,
     nodes: Vec<SingleNodeClient>,
+    remote_node: Option<SingleNodeClient>,
     rng: StdRng,
     marks_attempts: bool,
     session_id: String,
@@ -42,10 +46,15 @@ pub(super) async fn run_visitor(context: ClientContext, number: u16) -> Option<(
     let members = context.nodes.lock().clone();
     let local = members.iter().filter(|node| node.region_index == context.region_index);
     let nodes: Vec<_> = local.map(|node| SingleNodeClient::new(&host, node).ok()).collect::<Option<_>>()?;
+    let remote = members.iter().find(|node| node.region_index != context.region_index);
+    let remote_node = remote
+        .filter(|_| number >= LOCAL_VISITOR_COUNT)
+        .and_then(|node| SingleNodeClient::new(&host, node).ok());
     let rng = StdRng::seed_from_u64(context.plan.seed ^ u64::from(number) << 8);
     let mut visitor = Visitor {
         context,
         nodes,
+        remote_node,
         rng,
         marks_attempts: number < MARKING_VISITOR_COUNT,
         session_id: String::new(),
@@ -76,6 +85,7 @@ impl Visitor {
         self.pause_after = None;
         let mut number = 0;
         while self.is_running() {
+            self.write_in_other_region().await?;
             let writer = self.save(number + 1).await?;
             let is_pausing = self.pause_after.take_if(|last| *last == number + 1).is_some();
             tokio::time::sleep(if is_pausing { PAUSE } else { PAGE_INTERVAL }).await;
@@ -90,6 +100,33 @@ impl Visitor {
         Some(())
     }
 
+    fn build_update(&self, attribute: &str, number: u64, idempotency_key: Bytes) -> pb::UpdateRequest {
+        let value = pb::Value { kind: Some(pb::value::Kind::Text(number.to_string())) };
+        pb::UpdateRequest {
+            namespace: NAMESPACE.to_owned(),
+            session_id: self.session_id.clone(),
+            changes: Some(pb::Changes {
+                set_attributes: [(attribute.to_owned(), value)].into(),
+                ..Default::default()
+            }),
+            options: Some(pb::WriteOptions {
+                idempotency_key,
+                causal_token: self.token.clone(),
+                ..Default::default()
+            }),
+            ..Default::default()
+        }
+    }
+
+    async fn write_in_other_region(&mut self) -> Option<()> {
+        let Some(node) = &self.remote_node else { return Some(()) };
+        let mut client = SessionServiceClient::new(node.channel());
+        let request = self.build_update("remote", 0, Bytes::new());
+        let response = tokio::time::timeout(REMOTE_WRITE_TIMEOUT, client.update(request)).await.ok()?.ok()?;
+        self.token = response.into_inner().causal_token;
+        Some(())
+    }
+
     /// Returns the node that has acknowledged the save.
     #[allow(clippy::disallowed_methods, reason = "tasks of a simulated host")]
     async fn save(&mut self, number: u64) -> Option<usize> {
@@ -100,21 +137,8 @@ impl Visitor {
                 (true, 0) => FIRST_ATTEMPT_PREFIX,
                 (true, _) => RETRY_PREFIX,
             };
-            let value = pb::Value { kind: Some(pb::value::Kind::Text(number.to_string())) };
-            let request = pb::UpdateRequest {
-                namespace: NAMESPACE.to_owned(),
-                session_id: self.session_id.clone(),
-                changes: Some(pb::Changes {
-                    set_attributes: [(ATTRIBUTE.to_owned(), value)].into(),
-                    ..Default::default()
-                }),
-                options: Some(pb::WriteOptions {
-                    idempotency_key: [mark, key.to_string().as_bytes()].concat().into(),
-                    causal_token: self.token.clone(),
-                    ..Default::default()
-                }),
-                ..Default::default()
-            };
+            let request =
+                self.build_update(ATTRIBUTE, number, [mark, key.to_string().as_bytes()].concat().into());
             let node = self.choose_node();
             let mut client = SessionServiceClient::new(self.nodes[node].channel());
             // The request stays in the socket of a paused node.
