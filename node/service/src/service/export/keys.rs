@@ -9,6 +9,14 @@ use sojourn_proto::export::v1 as pb;
 use super::RecordExportService;
 use super::tag::RecordAuthenticator;
 
+/// How an export's index keys compare with the one that hashes this cluster's new sessions.
+pub(super) enum IndexKeyMatch {
+    Same,
+    Other,
+    /// An earlier release has written the export.
+    Unknown,
+}
+
 impl RecordExportService {
     pub(super) fn keys_for_export(&self) -> (RecordAuthenticator, Option<pb::ExportKeys>) {
         let authenticator = self.authenticator();
@@ -23,7 +31,7 @@ impl RecordExportService {
     pub(super) async fn keys_for_import(
         &self,
         request: &pb::ImportRequest,
-    ) -> Result<RecordAuthenticator, Failure> {
+    ) -> Result<(RecordAuthenticator, IndexKeyMatch), Failure> {
         let foreign = |message: &str| Failure::new(Reason::ForeignClusterKey, message.to_owned());
         let authenticator = self.authenticator();
         if request.fingerprint[..] != authenticator.cluster_key_fingerprint {
@@ -32,7 +40,7 @@ impl RecordExportService {
                  look them up by session ID",
             ));
         }
-        let Some(keys) = &request.keys else { return Ok(authenticator) };
+        let Some(keys) = &request.keys else { return Ok((authenticator, IndexKeyMatch::Unknown)) };
         if authenticator.key_fingerprints().all(|known| keys.active_key_fingerprint[..] != known) {
             return Err(foreign(
                 "the records were exported after a rotation of the cluster key that this cluster lacks; install the \
@@ -41,11 +49,17 @@ impl RecordExportService {
         }
         let cipher = IndexKeyCipher::new(&self.first_key_secret);
         let mut missing = Vec::new();
+        let mut key_match =
+            if keys.index_keys.is_empty() { IndexKeyMatch::Unknown } else { IndexKeyMatch::Same };
         for key in &keys.index_keys {
             let secret = cipher
                 .unwrap(key)
                 .ok_or_else(|| Failure::invalid_field("keys", "the value from the export"))?;
-            if self.service.index_secrets.load().iter().all(|known| *known != secret) {
+            let own_secrets = self.service.index_secrets.load();
+            if secret != own_secrets.current {
+                key_match = IndexKeyMatch::Other;
+            }
+            if own_secrets.iter().all(|known| *known != secret) {
                 missing.push(key.clone());
             }
         }
@@ -55,19 +69,7 @@ impl RecordExportService {
                 error => foreign(&error.to_string()),
             })?;
         }
-        Ok(authenticator)
-    }
-
-    /// Reports what the counts of another cluster's records cannot show, because a record does not contain its ID.
-    pub(super) fn report_index_key(&self, request: &pb::ImportRequest, response: &mut pb::ImportResponse) {
-        let cipher = IndexKeyCipher::new(&self.first_key_secret);
-        let current = self.service.index_secrets.load().current;
-        let index_keys = request.keys.as_ref().map_or(&[][..], |keys| &keys.index_keys);
-        if index_keys.is_empty() {
-            response.merged_with_unknown_index_key = response.merged;
-        } else if index_keys.iter().any(|key| cipher.unwrap(key) != Some(current)) {
-            response.merged_with_other_index_key = response.merged;
-        }
+        Ok((authenticator, key_match))
     }
 
     fn authenticator(&self) -> RecordAuthenticator {

@@ -18,6 +18,7 @@ use sojourn_proto::export::v1 as pb;
 use tokio::sync::Semaphore;
 
 use self::exporter::PartitionExporter;
+use self::keys::IndexKeyMatch;
 use super::permit::end_stream_when_grant_removed;
 use super::{RequestPermit, SessionRequestService};
 use crate::access::Role;
@@ -188,12 +189,17 @@ impl RecordExportService {
         deadline: Deadline,
     ) -> Result<pb::ImportResponse, Failure> {
         let _slot = self.acquire_concurrency_permit()?;
-        let authenticator = self.keys_for_import(&request).await?;
+        let (authenticator, key_match) = self.keys_for_import(&request).await?;
         let instance_id = self.service.local_cluster_instance_id()?;
         let mut response =
             self.service.import_records(&authenticator, instance_id, &request, deadline).await?;
+        // The counts cannot show the effect of another cluster's key, because a record does not contain its ID.
         if request.lineage[..] != instance_id {
-            self.report_index_key(&request, &mut response);
+            match key_match {
+                IndexKeyMatch::Same => {}
+                IndexKeyMatch::Other => response.merged_with_other_index_key = response.merged,
+                IndexKeyMatch::Unknown => response.merged_with_unknown_index_key = response.merged,
+            }
         }
         Ok(response)
     }
