@@ -49,16 +49,19 @@ async fn revoke(
         ..RevokeCertificateRequest::default()
     };
     let mut scope = "all certificates".to_owned();
+    let mut keep = None;
     if let Some(path) = &args.file {
-        let (der, identity) = read_certificate(path)?;
+        let (der, certificate) = read_certificate(path)?;
         request.only = der.into();
-        match identity {
+        match certificate.identity {
             PeerIdentity::Node { name, .. } => request.node = name,
             PeerIdentity::Client { name } => request.client = name,
         }
         scope = format!("the certificate {}", path.display());
     } else if let Some(path) = &args.keep {
-        request.keep = read_certificate(path)?.0.into();
+        let (der, certificate) = read_certificate(path)?;
+        request.keep = der.into();
+        keep = Some(certificate);
         scope = format!("the certificates older than {}", path.display());
     }
     let mut state = target.load_cluster_state().await?;
@@ -70,9 +73,7 @@ async fn revoke(
         return Err(CliError::Other(format!("found no other node that could revoke {}", request.node)));
     }
     let cluster = args.change.connect_to(&state).await?;
-    if let Some(node) = node.filter(|_| !args.force)
-        && let Ok(keep) = CertificateInfo::parse(&request.keep, &state.cluster_id)
-    {
+    if let Some((node, keep)) = node.zip(keep).filter(|_| !args.force) {
         check_node_has_loaded(&cluster, &node, &keep).await?;
     }
     let response = cluster.revoke_certificate(request.clone()).await?;
@@ -136,16 +137,17 @@ async fn suggest_removal(cluster: &Client, name: &str, others: &[NodeEntry], out
     }
 }
 
-/// Returns the first certificate of a PEM file in DER format, and its identity.
-fn read_certificate(path: &Path) -> Result<(Vec<u8>, PeerIdentity), CliError> {
+/// Returns the first certificate of a PEM file in DER format, and its description.
+fn read_certificate(path: &Path) -> Result<(Vec<u8>, CertificateInfo), CliError> {
     let problem =
         |error: &dyn std::fmt::Display| CliError::Usage(format!("{}: {error}", text::display_path(path)));
     let text = text::read_pem(path).map_err(|error| problem(&error))?;
     let chain = pem::parse_certificates(&text).map_err(|error| problem(&error))?;
     let der = chain.first().map(|leaf| leaf.to_vec()).unwrap_or_default();
-    let (_, identity) =
+    let (cluster_id, _) =
         PeerIdentity::cluster_and_identity_from_certificate(&der).map_err(|error| problem(&error))?;
-    Ok((der, identity))
+    let certificate = CertificateInfo::parse(&der, &cluster_id).map_err(|error| problem(&error))?;
+    Ok((der, certificate))
 }
 
 async fn list(cluster: &Client, output: &Output) -> Result<(), CliError> {

@@ -19,7 +19,10 @@ const LAG_WARNING_THRESHOLD_MS: u64 = 5_000;
 
 #[derive(Serialize)]
 pub(super) struct ClusterIdentity {
-    pub(super) name: String,
+    name: String,
+    /// How the question refers to the cluster.
+    #[serde(skip)]
+    pub(super) subject: String,
     context: Option<String>,
     addresses: Vec<String>,
     /// The directory of a local cluster.
@@ -29,15 +32,18 @@ pub(super) struct ClusterIdentity {
 impl ClusterIdentity {
     pub(super) async fn load(target: &ClusterLocation) -> Result<Self, CliError> {
         let state = target.load_cluster_state().await?;
+        let subject = format!("cluster {}", state.cluster_id);
         Ok(match target {
             ClusterLocation::Local(dir) => Self {
                 name: state.cluster_id,
+                subject,
                 context: Some(LOCAL_CONTEXT_NAME.to_owned()),
                 addresses: state.nodes.into_iter().take(1).map(|node| node.address).collect(),
                 data_dir: Some(dir.clone()),
             },
             ClusterLocation::Remote(settings) => Self {
                 name: state.cluster_id,
+                subject,
                 context: find_context(settings),
                 addresses: settings.endpoints.clone(),
                 data_dir: None,
@@ -46,7 +52,13 @@ impl ClusterIdentity {
     }
 
     pub(super) fn of_store(name: &str, address: &str) -> Self {
-        Self { name: name.to_owned(), context: None, addresses: vec![address.to_owned()], data_dir: None }
+        Self {
+            name: name.to_owned(),
+            subject: format!("{name} at {address}"),
+            context: None,
+            addresses: vec![address.to_owned()],
+            data_dir: None,
+        }
     }
 
     pub(super) fn to_line(&self) -> String {

@@ -41,11 +41,7 @@ impl ConfirmArgs {
         target: &ClusterLocation,
         output: &Output,
     ) -> Result<bool, CliError> {
-        if !self.dry_run && !plan.is_destructive {
-            return Ok(true);
-        }
-        let cluster = ClusterIdentity::load(target).await?;
-        self.present(plan, &cluster, &format!("cluster {}", cluster.name), output).await
+        self.review_for(plan, ClusterIdentity::load(target), output).await
     }
 
     /// Like [`Self::review`], for a store that is known only by the address of its Redis port.
@@ -56,29 +52,28 @@ impl ConfirmArgs {
         address: &str,
         output: &Output,
     ) -> Result<bool, CliError> {
+        self.review_for(plan, async { Ok(ClusterIdentity::of_store(name, address)) }, output).await
+    }
+
+    async fn review_for(
+        self,
+        plan: &Plan,
+        identify: impl Future<Output = Result<ClusterIdentity, CliError>>,
+        output: &Output,
+    ) -> Result<bool, CliError> {
         if !self.dry_run && !plan.is_destructive {
             return Ok(true);
         }
-        self.present(plan, &ClusterIdentity::of_store(name, address), &format!("{name} at {address}"), output)
-            .await
-    }
-
-    async fn present(
-        self,
-        plan: &Plan,
-        cluster: &ClusterIdentity,
-        subject: &str,
-        output: &Output,
-    ) -> Result<bool, CliError> {
-        let lines = plan.to_lines(cluster);
+        let cluster = identify.await?;
+        let lines = plan.to_lines(&cluster);
         if self.dry_run {
             lines.iter().for_each(|line| output.print_line(line));
             output.print_line("dry run; nothing was changed");
-            output.print_json(&json!({ "plan": plan.to_json(cluster), "made": false }));
+            output.print_json(&json!({ "plan": plan.to_json(&cluster), "made": false }));
             return Ok(false);
         }
         lines.iter().for_each(|line| prompt::show(line));
-        prompt::ask(&format!("Apply this to {subject}?")).await?;
+        prompt::ask(&format!("Apply this to {}?", cluster.subject)).await?;
         Ok(true)
     }
 }
