@@ -22,6 +22,9 @@ class Application(ThreadingHTTPServer):
     """Answers its name."""
 
     def __init__(self, name: str, status: int = 200) -> None:
+        self.paths: list[str] = []
+        paths = self.paths
+
         class Handler(BaseHTTPRequestHandler):
             # One packet an answer: health checks hang up after the first.
             wbufsize = 1024
@@ -31,6 +34,7 @@ class Application(ThreadingHTTPServer):
                 self.send_header("Content-Length", str(len(name)))
                 self.end_headers()
                 self.wfile.write(name.encode())
+                paths.append(self.path)
 
             def log_message(self, format: str, *args: object) -> None:
                 """Disables the access log."""

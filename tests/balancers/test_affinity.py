@@ -22,7 +22,12 @@ def applications(stack):
 @pytest.fixture(params=APPLICATIONS)
 def port(request, applications, stack, tmp_path):
     servers = {name: {"3000": application.server_port} for name, application in applications.items()}
-    return start_balancer(stack, request.param, servers, tmp_path)[HTTP_PORT]
+    port = start_balancer(stack, request.param, servers, tmp_path)[HTTP_PORT]
+    if request.param.startswith("envoy"):
+        # Envoy uses all servers until half of them have passed a check, and then only those. It schedules a server's
+        # second check once it has the result of the first.
+        wait_until("all are healthy", lambda: all(it.paths.count("/health") > 1 for it in applications.values()))
+    return port
 
 
 def visit(port: int, path: str, cookie: str = "") -> tuple[str, str]:
