@@ -3,12 +3,14 @@
 import json
 import shlex
 import signal
+import subprocess
+from pathlib import Path
 
 import pytest
 
 from tests.support.cluster import Cluster
-from tests.support.polling import wait_until
-from tests.support.processes import run, run_combined
+from tests.support.polling import DEADLINE_S, wait_until
+from tests.support.processes import run, run_combined, running
 from tests.support.pseudo_terminal import PseudoTerminal
 
 SMALL = "membership.partition_count = 16\n"
@@ -238,3 +240,18 @@ def test_previous_release_gives_an_upper_bound_for_a_policy(binaries, old_binari
         assert 'did you mean "shop"?' in script(old, "namespace logout shpo")
         assert "3 will end" in answer(old, "namespace logout shop", "y\n")
         assert live(old, "shop") == 0
+
+
+def test_ctrl_c_stops_a_drain_that_waits_for_a_response(binaries, tmp_path, stack):
+    cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=4)).start(SMALL)
+    stack.enter_context(cluster.nodes[3].frozen())
+    drain = stack.enter_context(running(*cluster.command, "node", "drain", "eu-2", "--yes", stderr=subprocess.PIPE))
+    assert any("eu-4, which is unreachable" in line for line in drain.stderr)
+
+    def bytes_written():
+        return int(Path(f"/proc/{drain.pid}/io").read_text().split("wchar:")[1].split()[0])
+
+    before = bytes_written()
+    wait_until("the next poll has sent its requests", lambda: bytes_written() > before + 100)
+    drain.send_signal(signal.SIGINT)
+    assert drain.wait(DEADLINE_S) == 5

@@ -19,9 +19,11 @@ class PseudoTerminal(ExitStack):
         self.screen = ""
         self.master, slave = pty.openpty()
         self.callback(os.close, self.master)
+        # The processes of a shell's background job inherit an ignored SIGINT.
+        launcher = ("env", "--default-signal=INT", "setsid", "--ctty", "--wait")
         try:
             self.process = self.enter_context(
-                running("setsid", "--ctty", "--wait", *command, env=env, stdin=slave, stdout=slave, stderr=slave)
+                running(*launcher, *command, env=env, stdin=slave, stdout=slave, stderr=slave)
             )
         finally:
             os.close(slave)

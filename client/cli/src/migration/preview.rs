@@ -1,8 +1,12 @@
 //! Shows what a pass would replace and delete in its target, and asks the operator first.
 
-use tokio::runtime::Handle;
+use std::pin::pin;
+use std::time::Duration;
 
-use super::error::{MigrationError, MigrationResult};
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+
+use super::error::MigrationResult;
 use super::pass::Migration;
 use super::record::Side;
 use crate::args::MassDeletion;
@@ -10,6 +14,7 @@ use crate::confirm::{Plan, SessionCount};
 
 /// The source stays in use after the plan, so a pass may end twice as many sessions, and this many more.
 const UNPLANNED_ENDINGS_MAX: u64 = 10;
+const INTERRUPT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Migration<'_> {
     /// Returns whether to run the passes. `address` is that of the target.
@@ -33,11 +38,13 @@ impl Migration<'_> {
             ))
         };
         let store = if self.source == Side::Redis { "Sojourn" } else { "Redis" };
-        Handle::current().block_on(async {
-            tokio::select! {
-                review = args.confirm.review_store(&plan, store, address, self.output) => Ok(review?),
-                _ = tokio::signal::ctrl_c() => Err(MigrationError::Interrupted),
+        let mut review = pin!(args.confirm.review_store(&plan, store, address, self.output));
+        loop {
+            // A second listener for Ctrl-C would miss one that arrives before it has started.
+            self.pause(Duration::ZERO)?;
+            if let Ok(answer) = Handle::current().block_on(timeout(INTERRUPT_POLL_INTERVAL, &mut review)) {
+                return Ok(answer?);
             }
-        })
+        }
     }
 }

@@ -1,6 +1,8 @@
 //! Waits for a membership change and shows its progress, until the change completes, times out or is
 //! interrupted.
 
+use std::io;
+use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -22,6 +24,8 @@ pub(super) struct MembershipChangeMonitor<'a> {
     spinner: ProgressSpinner,
     last_progress_message: String,
     started_at: Instant,
+    /// One listener serves all polls, because a new one would miss a Ctrl-C during a request.
+    interrupt: Pin<Box<dyn Future<Output = io::Result<()>> + Send + Sync>>,
 }
 
 impl<'a> MembershipChangeMonitor<'a> {
@@ -31,6 +35,7 @@ impl<'a> MembershipChangeMonitor<'a> {
             spinner: ProgressSpinner::new(command.output),
             last_progress_message: String::new(),
             started_at: host::now(),
+            interrupt: Box::pin(tokio::signal::ctrl_c()),
         }
     }
 
@@ -125,10 +130,10 @@ impl<'a> MembershipChangeMonitor<'a> {
 
     /// Sleeps for `POLL_INTERVAL`. Returns an error if the user presses Ctrl-C, or if the `--wait` timeout
     /// has passed.
-    async fn wait_for_next_poll(&self) -> Result<(), CliError> {
+    async fn wait_for_next_poll(&mut self) -> Result<(), CliError> {
         let resume_command_line = &self.command.resume_command_line;
         tokio::select! {
-            _ = tokio::signal::ctrl_c() => {
+            _ = &mut self.interrupt => {
                 let message = format!(
                     "stopped waiting ({}); the change is still in progress, so run `{resume_command_line}` to follow it",
                     self.last_progress_message
