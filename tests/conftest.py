@@ -31,6 +31,11 @@ def pytest_configure():
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
+def pytest_itemcollected(item):
+    if "legacy_binaries" in item.fixturenames:
+        item.add_marker("legacy")
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item):
     report = yield

@@ -102,7 +102,15 @@ def supervise_until_recovered(node, shim):
 
 @pytest.mark.parametrize("disk", [Disk.KILLING, Disk.FULL], ids=["kill", "full disk"])
 @pytest.mark.parametrize(
-    "phase", ["first start", "restart", "repair", "migration", "shrinking", "checkpoint and cleaning"]
+    "phase",
+    [
+        "first start",
+        "restart",
+        "repair",
+        pytest.param("migration", marks=pytest.mark.legacy),
+        "shrinking",
+        "checkpoint and cleaning",
+    ],
 )
 def test_node_recovers_from_a_fault_at_every_step(binaries, tmp_path, pytestconfig, stack, phase, disk):
     cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=1))
