@@ -84,7 +84,7 @@ def test_full_runs_every_suite(gate):
     ("changed", "selected"),
     [
         ("docs/internals/storage.md", []),
-        ("client/python/src/client.py", ["binaries", "python"]),
+        ("client/python/src/client.py", ["binaries", "python", "slow_packages"]),
         ("node/redis/src/server.rs", ["api", "binaries", "unit", "redis_contract"]),
     ],
 )

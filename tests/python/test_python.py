@@ -43,6 +43,7 @@ def test_tls(python, binaries, tmp_path):
         run_package_tests(python, cluster.up(config="[http]\ntls = true\n"), "test_tls.py", tmp_path)
 
 
+@pytest.mark.slow
 def test_routing(python, binaries, tmp_path):
     (tmp_path / "shared").mkdir()
     shared = create_server_certificate(tmp_path / "shared", "DNS:localhost")

@@ -24,6 +24,7 @@ from tests.support.redis_server import running_redis
 PACKAGE = ROOT / "client/typescript"
 PAGES = [ROOT / "docs/guides/node.md", ROOT / "docs/guides/express.md", PACKAGE / "README.md"]
 TESTS = sorted(file.name.removesuffix(".test.mjs") for file in PACKAGE.glob("test/*.test.mjs"))
+SLOW_TESTS = {"express-renewal", "fastify", "routing-cluster"}
 CLUSTER_BY_TEST = {"express-wan": "wan_cluster", "routing-cluster": "six_node_cluster"}
 APPLICATION_PACKAGES = [
     *EXPRESS,
@@ -131,7 +132,7 @@ def test_package_has_a_license_and_two_dependencies(tarball, tmp_path):
     assert (tmp_path / "node_modules/sojourn-client/LICENSE").exists()
 
 
-@pytest.mark.parametrize("name", TESTS)
+@pytest.mark.parametrize("name", [pytest.param(it, marks=pytest.mark.slow) if it in SLOW_TESTS else it for it in TESTS])
 def test_package(request, application, redis_url, name):
     cluster = request.getfixturevalue(CLUSTER_BY_TEST.get(name, "cluster"))
     tools.apt("curl", "haproxy", "tinyproxy-bin")
