@@ -19,6 +19,7 @@ from support import DEADLINE_S, EU, PATIENT, cli, eventually, frozen
 
 import sojourn
 from sojourn import _router
+from sojourn._routes import partition
 
 NODES = 6
 OPERATIONS_PORTS = os.environ["OPERATIONS_PORTS"].split(",")
@@ -38,8 +39,12 @@ def forwarded():
     return total
 
 
+def route_table(client):
+    return getattr(client, "client", client)._nodes._router.get()._table
+
+
 def routes(client):
-    return list(getattr(client, "client", client)._nodes._router.get()._table.routes_by_id.values())
+    return list(route_table(client).routes_by_id.values())
 
 
 def until(client, condition):
@@ -277,13 +282,25 @@ def test_a_child_process_learns_its_own_routes():
         assert forwarded_during_visits(client) == 0
 
 
+def create_sessions_at_every_node(client):
+    """Without its configured node, a client learns that a node is down only from a request that goes there first."""
+    first_replicas = [replicas[0].advertised.node_id for replicas in route_table(client).partitions]
+    unused = set(first_replicas)
+    session_ids = []
+    while unused or len(session_ids) < 24:
+        session = client.create(consistency="all")
+        unused.discard(first_replicas[partition(session.namespace, session.id, len(first_replicas))])
+        session_ids.append(session.id)
+    return session_ids
+
+
 class Load:
-    """Writes, counts and reads 24 sessions, and remembers what was acknowledged."""
+    """Writes, counts and reads at least 24 sessions, and remembers what was acknowledged."""
 
     def __init__(self, client):
         self.client = client
         self.rounds = 0
-        self.counts = {client.create(consistency="all").id: [0, 0] for _ in range(24)}
+        self.counts = {session_id: [0, 0] for session_id in create_sessions_at_every_node(client)}
 
     def run(self, stopped):
         while not stopped.is_set():
