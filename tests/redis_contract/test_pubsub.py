@@ -43,6 +43,27 @@ def test_counts_cover_the_region_as_with_redis(region, control_port, stack):
     assert run_counting_commands(stack, [node.redis_port for node in region]) == expected
 
 
+def publish_between_subscriptions(stack, ports, publish):
+    """Returns what a subscriber reads if it subscribes or unsubscribes directly after each reply to the publisher."""
+    publisher, subscriber, bystander = (stack.enter_context(Client(port)) for port in ports)
+    # Nodes forward no messages while nobody has a subscription.
+    bystander("SUBSCRIBE", "unrelated")
+    replies = []
+    for _ in range(100):
+        for action, receivers in ("SUBSCRIBE", 0), ("UNSUBSCRIBE", 1):
+            assert publisher(*publish, "ordered", f"before {action}") == receivers
+            replies.append(subscriber(action, "ordered"))
+            while replies[-1][0] == b"message":
+                replies.append(subscriber.read())
+    return replies
+
+
+@pytest.mark.parametrize("publish", [["PUBLISH"], ["EVAL", "return redis.call('PUBLISH', ARGV[1], ARGV[2])", 0]])
+def test_message_reaches_exactly_the_subscribers_that_it_counted(region, control_port, stack, publish):
+    expected = publish_between_subscriptions(stack, [control_port] * 3, publish)
+    assert publish_between_subscriptions(stack, [node.redis_port for node in region], publish) == expected
+
+
 def test_help_names_every_subcommand(region):
     with region[0].connect() as client:
         subcommands = [line.split()[1].rstrip(":") for line in client("PUBSUB", "HELP")]

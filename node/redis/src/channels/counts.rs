@@ -35,7 +35,7 @@ impl PubSubBroker {
         visit(&local.index, &|id, namespace| local.may_receive(id, Some(namespace)));
     }
 
-    /// Returns the number of receivers at the neighbors, and the neighbors that have any.
+    /// Returns the number of receivers at the neighbors, and the neighbors that this number covers.
     pub(super) fn find_remote_receivers(
         &self,
         kind: ChannelKind,
@@ -47,7 +47,7 @@ impl PubSubBroker {
             let matches =
                 index.find_matches(kind, &message.channel, |id| may_receive(id, &message.namespace));
             total += matches.receivers.len();
-            neighbors.extend((!matches.receivers.is_empty()).then_some(neighbor));
+            neighbors.push(neighbor);
         });
         (total, neighbors)
     }

@@ -180,15 +180,13 @@ impl PubSubBroker {
     /// Publishes a message on a plain channel, without waiting for other nodes. Returns the number of receivers on
     /// this node.
     pub(super) fn publish(&self, message: PubSubMessage) -> usize {
-        self.publish_on(ChannelKind::Plain, message)
-    }
-
-    /// Like [`Self::publish`], for either kind of channel.
-    pub(super) fn publish_on(&self, kind: ChannelKind, message: PubSubMessage) -> usize {
-        self.deliver_and_broadcast(kind, message, &[]).map_or(0, |(received, _)| received)
+        self.deliver_and_broadcast(ChannelKind::Plain, message, &[]).map_or(0, |(received, _)| received)
     }
 
     /// Publishes a message to the subscribers on all nodes. Returns the number of receivers in the region.
+    ///
+    /// The confirmation also covers neighbors without a receiver. Otherwise, a client that subscribes there after the
+    /// reply could still receive the message.
     pub(super) fn publish_and_confirm(
         &self,
         kind: ChannelKind,

@@ -101,7 +101,8 @@ impl ClientContext {
             } else if runner.run_pending_key_scan().await? {
                 listings += 1;
             } else {
-                runner.finish_transaction(matches!(outcome, Ok(Some(_))));
+                drop(script_slot);
+                runner.finish_transaction(matches!(outcome, Ok(Some(_)))).await;
                 return outcome;
             }
         }

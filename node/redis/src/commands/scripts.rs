@@ -136,13 +136,19 @@ impl<'a> TransactionRunner<'a> {
 
     /// Charges the client's rate limit for the scripts that the transaction ran, and for the commands that
     /// they called, and reports unsupported ones. If the transaction was retried, only its last run counts. If it was committed, also
-    /// publishes the scripts' pub/sub messages.
-    pub(super) fn finish_transaction(self, is_committed: bool) {
+    /// publishes the scripts' pub/sub messages, and waits for the neighbors as `PUBLISH` does.
+    pub(super) async fn finish_transaction(self, is_committed: bool) {
         // The permit has already counted one command.
         self.permit.caller().charge_rate_limit(self.script_command_count.saturating_sub(1));
         self.unsupported_commands.iter().for_each(|command| self.client.report_unsupported(command));
+        let mut last_confirmation = None;
         for (kind, message) in self.messages_to_publish.into_iter().filter(|_| is_committed) {
-            self.client.server_state.pubsub_broker.publish_on(kind, message);
+            (_, last_confirmation) =
+                self.client.server_state.pubsub_broker.publish_and_confirm(kind, message);
+        }
+        // Neighbors receive messages in order, so this confirms the earlier ones too.
+        if let Some(confirmation) = last_confirmation {
+            confirmation.await;
         }
     }
 
