@@ -1,4 +1,7 @@
 //! The phases of a full-level run: start, chaos, heal, liveness and comparison.
+//!
+//! A clock fault can leave deferred writes that are hours ahead. Such a run skips the last two phases, and is
+//! counted separately.
 
 use std::collections::BTreeMap;
 

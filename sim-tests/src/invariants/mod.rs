@@ -3,6 +3,9 @@
 //! Two invariants have no file here: property tests in the node's `session` module check I2 (the merge laws),
 //! and I19 (overload) is not checked. G7 (one bad node), I24 (tenant isolation), I25 (the change feed) and I28 to
 //! I31 (Redis clients) are checked only in full-level simulations, which run whole nodes and clients.
+//!
+//! I24 requires that no client accesses a namespace without a grant, and that a restore undoes no revocation
+//! of an API key or a certificate. I13, I20 and I21 are checked only at the core level.
 
 mod admission;
 mod g11_stress;

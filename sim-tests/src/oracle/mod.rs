@@ -3,6 +3,19 @@
 //! The oracle never queries the system under test. It tracks the timing and result of each request, and the
 //! faults of each node. From these, it derives which writes a replica must reflect and which it may reflect.
 //! A timeout is never treated as a failure, because such a write may take effect at any later time, or never.
+//!
+//! If the oracle cannot tell whether two writes were concurrent, it accepts either result. It also accepts
+//! the following:
+//!
+//! - A node forgets an ending if it loses its disk, or loses power before syncing the tombstone.
+//! - A change of user or OIDC claim escapes a concurrent logout, unless the logout's node had accepted the
+//!   login or a node has reported the ending.
+//! - A session that looks idle stays alive if it was used on an unreachable replica.
+//! - After a clock fault, the cutoffs of namespace logouts, OIDC logouts and tightened timeouts are not
+//!   checked. A wrong clock also widens the margin for TTLs and last-writer-wins by its error.
+//! - A region need not behave like one Redis server in the periods that `redis::exemptions` finds. An
+//!   acknowledged Redis write may be lost only then, and only if one of the region's nodes also lost disk
+//!   contents.
 
 pub(crate) mod admission;
 mod causality;

@@ -1,4 +1,8 @@
 //! The admission workload: sessions that come from a previous store or a backup, and the logouts that race with them.
+//!
+//! Each race is a store switch in its own namespace. Sessions with and without a login proof are adopted
+//! repeatedly at several nodes, and two exports are restored in either order. The races include no OIDC
+//! logouts, Redis keys or backup files.
 
 use super::NodeId;
 

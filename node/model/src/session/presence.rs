@@ -1,4 +1,7 @@
 //! Set membership, tracked with one observed-remove set per member.
+//!
+//! With one list of seen additions per set, a fragment that omitted an unchanged member would look like its
+//! removal.
 
 use std::collections::BTreeMap;
 

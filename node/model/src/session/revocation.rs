@@ -1,4 +1,8 @@
 //! The revocation (logout) of a session.
+//!
+//! A tombstone identifies the revoking write, so a node that only copied it can issue a receipt. An expired
+//! session that still has a record is revoked too, because a clock that is set back would otherwise revive
+//! it.
 
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
 //! The fast path for touches and for updates that only overwrite attributes, which patches the encoded record directly. This
 //! module is pure: it uses no clock, randomness or I/O.
+//!
+//! A touch is either replicated or ignored, because a purely local one would look like a fault to
+//! anti-entropy.
 
 use super::redis_key::idle_timeout_for_ttl;
 use super::{StepContext, idle_timeout_after_touch_ms, is_touch_worth_writing};

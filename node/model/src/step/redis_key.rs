@@ -1,5 +1,9 @@
 //! Applies one write to a Redis key: an update of its current generation, a new generation, or a tombstone.
 //! This module is pure: it uses no clock, randomness or I/O.
+//!
+//! Every write to a string also writes its TTL, even an unchanged one, so that the same write wins both. The
+//! tombstone of one of Sojourn's own logouts raises the epoch by only one, so it cannot delete a key that
+//! another region created after the logout.
 
 use super::error::SessionCommandError;
 use super::identity::apply_write;

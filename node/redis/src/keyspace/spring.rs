@@ -1,5 +1,9 @@
 //! Recognizes what Spring Session's indexed repositories do with their keys.
 //!
+//! They log out by writing a timeout of zero. That write deletes the key and recreates it with its content,
+//! and with its user only as the last user. The new epoch wins over concurrent writes. Later writes are
+//! discarded: while the key is live because of the zero, and afterward because of the epoch.
+//!
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use std::ops::Range;

@@ -10,6 +10,11 @@
 //! A commit has no timeout and no abort. After any failure there is a new set, whose members agree on the intents to
 //! finish before they serve (`recovery`). A link that reopens may have lost messages, so it causes a new set too.
 //!
+//! Besides transactions on several keys, any write that ends a key's generation is staged, unless it is a
+//! logout. If a failed owner delivered it late, it would undo the writes that followed. A late logout should
+//! win, and other late writes lose by timestamp, because a new set advances its clocks past those of the
+//! excluded nodes.
+//!
 //! This module is pure: it uses no clock, randomness or I/O.
 
 mod messages;

@@ -1,5 +1,12 @@
 //! Authorizes and rate-limits requests. Every entry point of the service takes a [`RequestPermit`], and only this
 //! module can create one, so a front end cannot skip either check.
+//!
+//! A permit is issued for a method, which declares a role and a priority. Logouts have priority, so they are
+//! still admitted when other requests have exhausted a limit. Methods are declared in `access/methods.rs`, in
+//! `service/tokens/http_operations.rs`, and in the Redis front end's command table.
+//!
+//! Only other nodes and `AccessControl::internal_caller` are exempt from grants. If access control is
+//! enabled, any other request without an identity is denied a permit.
 
 use std::borrow::Cow;
 use std::sync::OnceLock;

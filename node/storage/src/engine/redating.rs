@@ -2,6 +2,8 @@
 //!
 //! It redates the records, and then removes the original entries from the log, so that peers fall back to a transfer.
 //! After a crash in between, the entries are still there and start the repair again.
+//!
+//! A user's session list keeps the wrong login times, so a session limit treats those sessions as the newest.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

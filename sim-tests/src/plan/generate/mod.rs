@@ -2,6 +2,13 @@
 //!
 //! The generator uses swarm testing: each seed decides which fault classes are enabled, and how frequent each
 //! one is ("Swarm Testing", Groce et al., ISSTA 2012).
+//!
+//! Tests fail unless the plans contain every session, directory and token RPC, every other RPC that changes
+//! the cluster, and every Redis command that writes. OIDC logouts run only at the core level. Tokens, change
+//! feeds, Redis clients, access rules and admission races run only at the full level.
+//!
+//! `--plan-version` does not detect changes to the Redis workload. Version 6 generates the current plans
+//! without admission races, and saved plans from version 4 onward still run.
 
 mod admission;
 mod fault_parameters;

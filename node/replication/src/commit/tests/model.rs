@@ -1,4 +1,11 @@
 //! Explores the orders of messages, disk syncs, set changes and two failures during a commit.
+//!
+//! The failures are network partitions and restarts, or power losses for a `SYNCED` commit. Every run must
+//! show that:
+//!
+//! - Once a read or the reply has shown one of the writes, no read misses either.
+//! - No write appears after its locks have ended.
+//! - In the end, all nodes serve both writes or neither.
 
 use sojourn_base::env::{Rng, SeedableRng, StdRng};
 use stateright::{Checker, HasDiscoveries, Model, Property};

@@ -10,6 +10,9 @@
 //! sends it the retired origins. The replica then detects the mismatch, and repairs the partition with a
 //! transfer. A new replica learns the retired origins in the same way.
 //!
+//! Each partition keeps one floor per node: the last retired incarnation, and the number of retired writes. A
+//! removed node therefore permanently leaves a floor in each partition that it wrote to.
+//!
 //! This module is pure: it uses no clock, randomness or I/O.
 
 #[cfg(test)]

@@ -9,6 +9,10 @@
 //! A writer ignores confirmations from peers that know a newer layout than it does
 //! ([`PeerControlMessage::LayoutVersion`]). The old replicas alone therefore cannot acknowledge a write after they have
 //! reported their sync points.
+//!
+//! A new region copies each partition from a majority in one existing region, even while another is
+//! unreachable. That majority has every write acknowledged at `EACH_QUORUM` or `ALL`, the only levels that
+//! cover all regions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! Checks that three nodes stay safe under any timing, even if they propose arbitrary sets.
+//!
+//! The model explores every order of message exchanges, a write, a lease timeout, and one arbitrary eviction,
+//! restart, reconnection or claim change. There must never be two owners, a stale read after an
+//! acknowledgment, or a lost update.
 
 use std::time::Duration;
 

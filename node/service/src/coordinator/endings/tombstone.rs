@@ -1,4 +1,6 @@
 //! Ends a session by its key: with a tombstone if this node stores it, and otherwise with an end marker.
+//!
+//! `EndSession` always writes a marker, so that any node can issue its receipt.
 
 use bytes::Bytes;
 use sojourn_base::status::{Failure, REVOKE_REASON_NAMESPACE_LOGOUT, Reason};

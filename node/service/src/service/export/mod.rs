@@ -1,4 +1,7 @@
 //! Exports and imports a namespace's records.
+//!
+//! Without the authentication in `tag`, a client could forge dots. Cluster IDs need not be unique, so an
+//! export also identifies its cluster by the bootstrap node's disk.
 
 mod exporter;
 mod importer;

@@ -1,4 +1,7 @@
 //! Turns writes into change feed events.
+//!
+//! An event's ID is a hash of the cluster's lineage and the write's dot, so every replica reports the same
+//! ID.
 
 use bytes::Bytes;
 use sojourn_model::directory::{EndedSessions, sessions_ended_by_write};

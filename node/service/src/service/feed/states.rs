@@ -2,6 +2,9 @@
 //!
 //! A record is read only after the log entries that lead to it, and reported before any later read. A session's last
 //! reported state therefore includes every write that the cursor covers.
+//!
+//! That state can be ahead of the log entry, so the cursor has a second version vector, of the writes that
+//! the consumer may have seen. A replica that lacks them scans the partition again.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

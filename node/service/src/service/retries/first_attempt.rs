@@ -5,6 +5,9 @@
 //!
 //! If no replica reports the first attempt to a retry, the record decides, because the node that applied it
 //! may have restarted or handed over the partition.
+//!
+//! The retry then applies the write if the attributes are unchanged. It only touches the session if they have
+//! the requested values and its conditions are met, and otherwise fails with `TIMED_OUT`.
 
 use std::time::Duration;
 

@@ -8,6 +8,9 @@
 //! | `detector` | Takes claims, and reports their outcomes. |
 //! | `first_attempt` | Saves the claim for the first attempt of an overwrite. |
 //! | `peer`, `wire` | Serve and encode the claims between nodes. |
+//!
+//! Claims are kept in memory, and are not part of any record. A node forwards such a request to another
+//! region only once each replica in its own has refused it or was evicted.
 
 mod detector;
 mod first_attempt;

@@ -1,4 +1,7 @@
 //! Tracks which expiries the change feed can no longer report, because their records are gone.
+//!
+//! After a transfer, a rebuild or an upgrade from data format 11 or earlier, the node does not know what was
+//! deleted. It then assumes everything that had expired more than `engine.removal_margin_ms` earlier.
 
 use bytes::Bytes;
 use sojourn_model::session::{Key, Partition, Session, SessionView};

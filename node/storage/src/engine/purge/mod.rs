@@ -2,6 +2,13 @@
 //! outlives `engine.log_age_ms_max`.
 //!
 //! Every step can be repeated, and its progress is saved only afterward. A crash therefore never overstates it.
+//!
+//! An entry's age starts when it arrives, so a write that a network partition has delayed stays for a full
+//! period. Downtime counts toward the age, and setting the clock back can add up to one period. A single node
+//! cannot verify its clock, so it purges early if it starts with a clock that is ahead.
+//!
+//! A database purge writes the live data twice. It is skipped if no record has changed since the previous one
+//! began.
 
 mod deltas;
 mod schedule;

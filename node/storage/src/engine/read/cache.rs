@@ -1,6 +1,8 @@
 //! Evicts cached records to keep their memory within the cache limit.
 //!
 //! Only clean records can be evicted. A dirty record stays in memory until a checkpoint has written it.
+//!
+//! Tombstones are rarely read, so they are evicted right after their checkpoint.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Provides the origin and the timestamps for this node's writes.
+//!
+//! After a restart, timestamps resume above those of the writes that a crash may have lost, unless a majority
+//! shows that the clock was far ahead before. Such a lost write can then win over a newer one. It cannot
+//! revive a pre-login ID, because a rotation always records a timestamp above the previous login's.
 
 use std::sync::atomic::Ordering;
 

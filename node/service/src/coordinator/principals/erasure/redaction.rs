@@ -1,4 +1,7 @@
 //! The part of a sweep that drops names and list entries.
+//!
+//! It keeps only the entries of surviving sessions. A new session that ends before the sweep therefore loses
+//! its place in the console's history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

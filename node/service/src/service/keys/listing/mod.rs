@@ -2,6 +2,8 @@
 //!
 //! Every member of the in-sync set stages every commit. The scanning node records those that overlap the scan, and then reads
 //! their keys again.
+//!
+//! If those commits have more than 131,072 keys, the reply is `TRYAGAIN`.
 
 mod rereads;
 

@@ -6,6 +6,15 @@
 //! owners (two-phase locking), which isolates them. Staging makes their commits atomic.
 //!
 //! A transaction's future is copied several times before it runs, so the rare waits are boxed to keep it small.
+//!
+//! This path serves:
+//!
+//! - Commands, `MULTI` blocks and scripts on several keys, or with `WATCH`.
+//! - Deletes, except for the logout of an anonymous session at its owner.
+//! - Commands that the owner declines, because they must wait for a lock, the disk or a session list, or
+//!   because a logout rule discards them.
+//! - Creations that need the quota check or the audit log of the client's node.
+//! - Keys whose owner has no Redis port, or different prefix rules.
 
 mod commit;
 mod interrupted_logout;
