@@ -279,3 +279,36 @@ fn readme_repeats_results_of_the_benchmarks_page() {
     }
     assert!(!rows.is_empty());
 }
+
+/// The word limit of the manual, without the generated CLI reference.
+const MANUAL_WORDS_MAX: usize = 75_000;
+
+/// Appends the word count and path of each Markdown file under `dir` to `pages`, recursively.
+fn count_words(root: &Path, dir: &str, pages: &mut Vec<(usize, String)>) {
+    for entry in std::fs::read_dir(root.join(dir)).unwrap() {
+        let file = entry.unwrap().path();
+        let path = format!("{dir}/{}", file.file_name().unwrap().to_string_lossy());
+        if file.is_dir() {
+            count_words(root, &path, pages);
+        } else if file.extension().is_some_and(|it| it == "md") {
+            pages.push((std::fs::read_to_string(file).unwrap().split_whitespace().count(), path));
+        }
+    }
+}
+
+#[test]
+fn manual_stays_within_its_word_limit() {
+    let mut pages = Vec::new();
+    count_words(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."), "docs", &mut pages);
+    pages.retain(|(_, path)| path != "docs/reference/cli.md");
+    assert!(pages.len() > 50, "only {} pages were found", pages.len());
+    pages.sort_unstable();
+    let total: usize = pages.iter().map(|(words, _)| *words).sum();
+    let largest: Vec<String> =
+        pages.iter().rev().take(10).map(|(words, path)| format!("{words:>6} {path}")).collect();
+    assert!(
+        total <= MANUAL_WORDS_MAX,
+        "the manual has {total} words, and the limit is {MANUAL_WORDS_MAX}; the largest pages are:\n{}",
+        largest.join("\n")
+    );
+}
