@@ -1,6 +1,7 @@
 """The sandbox in which the engines run, and the release artifacts."""
 
 import os
+import sys
 import tempfile
 import threading
 from pathlib import Path
@@ -59,26 +60,33 @@ def has_failed(request):
     return lambda: request.session.testsfailed > before
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="session")
 def version(binaries):
     return run(binaries / "sojournd", "--version").split()[1]
 
 
-@pytest.fixture(scope="module")
-def build_release(binaries, directory):
-    """Runs deploy/release on the prebuilt binaries."""
-    tools.apt("binutils", "buildah")
-    tools.conda(tools.HELM)
-    # Keep the images out of the host's container storage. The vfs driver works on any file system.
-    config = directory / "storage.conf"
+@pytest.fixture(scope="session")
+def container_storage():
+    """The environment that keeps buildah out of the host's storage. The vfs driver works on any file system."""
+    tools.apt("buildah")
     with tempfile.TemporaryDirectory() as storage:
+        config = Path(storage, "storage.conf")
         config.write_text(f'[storage]\ndriver = "vfs"\ngraphroot = "{storage}/graph"\nrunroot = "{storage}/run"\n')
+        yield {"CONTAINERS_STORAGE_CONF": config}
 
-        def build(*arguments, source=ROOT, status=0):
-            env = {"CONTAINERS_STORAGE_CONF": config}
-            return run_combined(source / "deploy/release", "--binaries", binaries, *arguments, env=env, status=status)
 
-        yield build
+@pytest.fixture(scope="session")
+def build_release(binaries, container_storage):
+    """Runs deploy/release on the prebuilt binaries."""
+    tools.apt("binutils")
+    # The tests' own Python has pip, which the system's may lack.
+    programs = [tools.conda(tools.HELM), tools.conda("syft=1.44.0"), Path(sys.executable).parent]
+
+    def build(*arguments, source=ROOT, status=0, **variables):
+        env = {**container_storage, **variables, "PATH": ":".join(map(str, [*programs, os.environ["PATH"]]))}
+        return run_combined(source / "deploy/release", "--binaries", binaries, *arguments, env=env, status=status)
+
+    return build
 
 
 @pytest.fixture(scope="module")
