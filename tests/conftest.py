@@ -19,12 +19,15 @@ def pytest_addoption(parser):
     add("--old-binaries", type=Path, metavar="DIR", help="the binaries of the release to upgrade from")
     add("--legacy-binaries", type=Path, metavar="DIR", help="the binaries of 08c6f67b, whose data needs a migration")
     add("--old-package", type=Path, metavar="FILE", help="systemd: the Debian package to upgrade from")
-    add("--screenshots", type=Path, metavar="DIR", help="console, stress: save pictures in this directory")
-    add("--seed", type=int, default=0, help="redis_contract: the first seed of the differential test")
+    add("--screenshots", type=Path, metavar="DIR", help="console, stress, endurance: save pictures in this directory")
+    add("--seed", type=int, default=0, help="redis_contract: the first seed; endurance: the schedule's seed")
     add("--stride", type=int, default=1, metavar="N", help="storage: inject only every Nth fault")
     add("--stress-seconds", type=int, default=60, metavar="N", help="stress: how long an overload lasts")
     add("--debug-build", action="store_true", help="stress: do not compare goodput with capacity")
     add("--rounds", type=int, default=6, help="redis_contract: seeds on five nodes; one node gets twice as many")
+    add("--minutes", type=float, default=90, metavar="N", help="endurance: how long the schedule runs")
+    add("--without", default="", metavar="NAME,...", help="endurance: leave out these faults and operations")
+    add("--previous-release", action="store_true", help="endurance: run only the release of --old-binaries")
 
 
 def pytest_configure():

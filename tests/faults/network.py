@@ -88,6 +88,14 @@ def partitioned(host: Host, peers: Sequence[Host], *, may_be_idle: bool = False)
 
 
 @contextmanager
+def split(side: Sequence[Host], others: Sequence[Host]) -> Iterator[None]:
+    """The hosts of each side still reach each other."""
+    matches = [match for host in side for peer in others for match in _packets(host, peer) + _packets(peer, host)]
+    with _rules("dropped", matches, "drop"):
+        yield
+
+
+@contextmanager
 def inbound_blocked(host: Host, peers: Sequence[Host]) -> Iterator[None]:
     """Connections that the host opens keep working."""
     with _rules("dropped", [_match(peer, "dport", host) for peer in peers], "drop"):

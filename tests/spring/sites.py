@@ -97,9 +97,10 @@ class Launcher:
 
 
 @contextmanager
-def running_launcher(release: str, directory: Path) -> Iterator[Launcher]:
+def running_launcher(release: str, directory: Path, *, extra_classes: Path | None = None) -> Iterator[Launcher]:
     log = directory / f"{release}.log"
-    command = ["java", *JVM_FLAGS, f"-Djava.io.tmpdir={directory}", "-cp", build(release), "example.Launcher"]
+    class_path = f"{build(release)}:{extra_classes}" if extra_classes else build(release)
+    command = ["java", *JVM_FLAGS, f"-Djava.io.tmpdir={directory}", "-cp", class_path, "example.Launcher"]
     with log.open("a") as errors, running(*command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors) as it:
         yield Launcher(release, it, log)
 
