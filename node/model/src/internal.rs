@@ -63,6 +63,7 @@ pub mod redating {
 }
 
 pub mod redis_login {
+    pub use crate::directory::provider_claim::claims_of_redis_login;
     pub use crate::session::redis_login::*;
 }
 

@@ -13,12 +13,14 @@ pub mod end_marker;
 pub mod ends;
 pub mod entry;
 pub(crate) mod erasure;
+mod erasure_marker;
 pub(crate) mod last_backup;
 pub(crate) mod list_shard;
 pub(crate) mod login_history;
 pub mod period;
 pub mod policy;
 pub mod principal;
+pub(crate) mod provider_claim;
 #[doc(hidden)]
 pub mod provider_index;
 pub mod provider_logout;

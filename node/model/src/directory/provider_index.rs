@@ -5,7 +5,7 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use super::provider_logout::{ProviderClaim, ProviderLogoutLocator};
+use super::provider_claim::{ProviderClaim, ProviderLogoutLocator};
 use crate::session::Key;
 
 /// The attribute in which a record of provider logouts stores the label of its index.

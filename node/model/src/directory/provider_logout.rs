@@ -10,7 +10,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use super::period::{period_and_record_expiry_ms, periods_to_read};
+use super::provider_claim::CLAIMS;
 use super::provider_index::{INDEX_ATTRIBUTE, ProviderIndex};
 use crate::command::{Changes, SetMemberChanges};
 use crate::session::epoch::PROVIDER_LOGOUTS_SET_NAME;
@@ -19,83 +19,18 @@ use crate::session::late_delete::NO_LOGOUT_RULE_CODE;
 use crate::session::redis_login::claim_in_method;
 use crate::session::view::SessionFieldView;
 use crate::session::{
-    AuthState, DecodeError, DecodeLimits, Key, RedisKeyGeneration, RegisterWrite, Session, SessionView,
-    Value, ValueKind,
+    DecodeError, DecodeLimits, RedisKeyGeneration, RegisterWrite, Session, SessionView, Value, ValueKind,
 };
+
+pub use super::provider_claim::{ProviderClaim, ProviderLogoutLocator};
 
 /// The `revoke_reason` of a session that a provider's logout has ended.
 pub const PROVIDER_LOGOUT_REASON: &str = "oidc_logout";
 
 const ISSUER_ATTRIBUTE: &str = "oidc_iss";
-pub(crate) const CLAIMS: [ProviderClaim; 2] = [ProviderClaim::SessionId, ProviderClaim::Subject];
 
 /// The number of recent logout tokens that a record remembers, to reject their replay.
 const REMEMBERED_TOKENS_MAX: usize = 16;
-
-/// A claim by which a provider identifies the sessions to end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ProviderClaim {
-    /// The `sid` claim, which names one session at the provider.
-    SessionId,
-    /// The `sub` claim, which names a user.
-    Subject,
-}
-
-impl ProviderClaim {
-    /// Returns the name of the session attribute in which applications store this claim.
-    #[must_use]
-    pub const fn attribute(self) -> &'static str {
-        match self {
-            Self::SessionId => "oidc_sid",
-            Self::Subject => "oidc_sub",
-        }
-    }
-
-    /// Returns this claim's value in the login of a Redis key.
-    pub(crate) fn value_in(self, login: &AuthState) -> Option<&str> {
-        let name = match self {
-            Self::SessionId => "sid",
-            Self::Subject => "sub",
-        };
-        login.methods.iter().find_map(|method| claim_in_method(method, name))
-    }
-}
-
-/// Derives the storage keys of the records that store the logouts for one `sid` or `sub`.
-#[derive(Clone, Copy)]
-pub struct ProviderLogoutLocator<'a> {
-    /// The cluster secret from which record keys are derived.
-    pub secret: &'a [u8; 32],
-    /// The namespace of the sessions.
-    pub namespace: &'a str,
-    /// The claim that identifies the sessions.
-    pub claim: ProviderClaim,
-    /// The claim's value.
-    pub value: &'a str,
-}
-
-impl ProviderLogoutLocator<'_> {
-    /// Returns the key of the record to write at `now_ms`, and that record's expiry time in milliseconds since
-    /// the Unix epoch.
-    #[must_use]
-    pub fn current_record_key_and_expiry_ms(&self, now_ms: u64) -> (Key, u64) {
-        let (period, expiry_ms) = period_and_record_expiry_ms(now_ms);
-        (self.record_key(period), expiry_ms)
-    }
-
-    /// Returns the keys of the records whose logouts can affect a session that is live at `now_ms`.
-    pub fn record_keys(self, now_ms: u64) -> impl Iterator<Item = Key> {
-        periods_to_read(now_ms).map(move |period| self.record_key(period))
-    }
-
-    fn record_key(&self, period: u64) -> Key {
-        Key::derive_for_cluster_wide_record(
-            self.secret,
-            self.claim.attribute(),
-            &[self.namespace, self.value, itoa::Buffer::new().format(period)],
-        )
-    }
-}
 
 /// One logout token that a node has accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use super::period::PRINCIPAL_RECORD_TIME_BUCKET_MS;
-use crate::session::limits::DAY_MS;
+use crate::session::durations::DAY_MS;
 use crate::session::{Key, SessionView};
 
 /// How long the console shows the logins that were removed from a list.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::transition;
+use super::transition::{self, RegionReplicas};
 use crate::session::{Partition, ReplicaId};
 
 /// The properties of a node that determine which partitions it stores.
@@ -20,9 +20,6 @@ pub struct LayoutNode {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub zone: String,
 }
-
-/// The replicas of one partition by region. Each list is in order of preference.
-pub type RegionReplicas = BTreeMap<String, Vec<ReplicaId>>;
 
 /// The assignment of partitions to nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -8,9 +8,9 @@ mod moves;
 mod rendezvous;
 mod transition;
 
-pub use layout::{Layout, LayoutNode, NextLayout, RegionReplicas};
+pub use layout::{Layout, LayoutNode, NextLayout};
 pub use moves::{PartitionMove, lowest_replica_count_by_region};
-pub use transition::majority;
+pub use transition::{RegionReplicas, majority};
 
 #[doc(hidden)]
 pub use crate::compat::placement::*;

@@ -7,10 +7,12 @@
 //! It is usually enough for the added replicas to sync. However, if the old replicas outside `W` could form a
 //! majority of the new replicas, the replicas that stay must sync too.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::RegionReplicas;
 use crate::session::ReplicaId;
+
+/// The replicas of one partition by region. Each list is in order of preference.
+pub type RegionReplicas = BTreeMap<String, Vec<ReplicaId>>;
 
 /// Returns the quorum size for `replicas` replicas: the smallest size at which any two subsets intersect.
 #[must_use]

@@ -5,6 +5,7 @@ use crdts::{CmRDT, CvRDT};
 
 use super::{DecodeError, DecodeLimits, Dot, SessionView, VersionVector};
 
+pub use super::causality::includes_all_writes;
 #[doc(hidden)]
 pub use crate::compat::session_epoch::*;
 
@@ -71,10 +72,4 @@ impl GlobalLogoutVector {
     pub fn are_all_logouts_included_in(&self, seen_logouts: &VersionVector) -> bool {
         includes_all_writes(seen_logouts, &self.logout_version_vector)
     }
-}
-
-/// Returns whether `vector` includes every write in `needed`.
-#[must_use]
-pub fn includes_all_writes(vector: &VersionVector, needed: &VersionVector) -> bool {
-    needed.dots.iter().all(|(origin, &seq)| vector.get(origin) >= seq)
 }

@@ -7,9 +7,8 @@
 //! A recreated key gets an epoch no lower than the *horizon*, a time 60 to 90 days in the past. It therefore
 //! wins over old records that some replicas have already garbage-collected.
 
+use super::durations::{DAY_MS, RETENTION_AFTER_LAST_USE_MS};
 use super::hlc::timestamp_from_wall_ms;
-use super::limits::DAY_MS;
-use super::retention::RETENTION_AFTER_LAST_USE_MS;
 
 /// The garbage collection horizon, a time 60 to 90 days ago, is rounded down to a multiple of this many
 /// milliseconds.

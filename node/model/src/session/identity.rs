@@ -9,6 +9,7 @@
 //! A conflict is derived from the state instead of being a result of the merge, because a later login could
 //! otherwise make the result depend on the order of delivery. The node that finds it writes the tombstone.
 
+use super::causality::includes_all_writes;
 use super::{
     AuthState, LiveSessionBody, Register, RegisterWrite, Rotation, Session, SessionIdSecretHash,
     SessionIdStatus, Stamp, VersionVector,
@@ -105,7 +106,7 @@ impl Identity<'_> {
         self.ids.writes().iter().filter(has_own_cut).any(|rival| {
             let mut shared = login.clock();
             shared.glb(&rival.clock());
-            !super::epoch::includes_all_writes(&id.clock(), &shared)
+            !includes_all_writes(&id.clock(), &shared)
         })
     }
 }

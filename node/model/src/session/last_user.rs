@@ -8,9 +8,8 @@
 
 use std::sync::Arc;
 
-use super::codec::RecordSection;
 use super::redis_login::LAST_USER_PREFIX;
-use super::{AuthState, AuthStateView, DecodeError, Register, SessionView};
+use super::{AuthState, AuthStateView, Register};
 
 const MARKER_PREFIX: &str = "\0last_user:";
 
@@ -80,32 +79,9 @@ impl AuthState {
     }
 }
 
-impl<'a> SessionView<'a> {
-    /// Unstable. Returns the user who is logged in or has left, or an empty string if there is none. Call this before
-    /// taking the login.
-    #[doc(hidden)]
-    pub fn last_user(&self) -> Result<&'a str, DecodeError> {
-        if !RecordSection::Auth.is_in_mask(self.section_mask) {
-            return Ok("");
-        }
-        let mut decoder = self.decoder.clone();
-        let user_of =
-            |login: AuthStateView<'a>| last_user(login.attributed_user(), login.methods.into_iter());
-        loop {
-            let (_, has_more) = decoder.read_register_write_header()?;
-            let user = decoder.read_auth_state_view()?.map_or("", user_of);
-            if !user.is_empty() || !has_more {
-                return Ok(user);
-            }
-        }
-    }
-
-    /// Unstable. Returns how many earlier logins the session has had. A user who leaves keeps the number until the next
-    /// login. Call this before taking the login.
-    #[doc(hidden)]
-    pub fn login_number(&self) -> Result<u32, DecodeError> {
-        let is_anonymous = self.clone().take_auth_state()?.is_none_or(|login| login.principal.is_empty());
-        Ok(self.owner()?.generation.saturating_sub(is_anonymous.into()))
+impl<'a> AuthStateView<'a> {
+    pub(super) fn last_user(&self) -> &'a str {
+        last_user(self.attributed_user(), self.methods.iter().copied())
     }
 }
 
@@ -113,7 +89,7 @@ impl<'a> SessionView<'a> {
 mod tests {
     use super::*;
     use crate::command::{Changes, Command, Create, Update};
-    use crate::session::{DecodeLimits, Session, SessionLimits};
+    use crate::session::{DecodeLimits, Session, SessionLimits, SessionView};
     use crate::step::testing::{dot, run_step};
 
     const NOW_MS: u64 = 1_800_000_000_000;

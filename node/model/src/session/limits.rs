@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::durations::{DAY_MS, HOUR_MS, MINUTE_MS};
+
 #[doc(hidden)]
 pub use crate::compat::session_limits::*;
 
@@ -43,10 +45,6 @@ pub struct SessionLimits {
     /// The longest allowed absolute timeout, in milliseconds. Default: 90 days.
     pub absolute_timeout_ms_max: u64,
 }
-
-const MINUTE_MS: u64 = 60_000;
-const HOUR_MS: u64 = 60 * MINUTE_MS;
-pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
 
 impl Default for SessionLimits {
     fn default() -> Self {

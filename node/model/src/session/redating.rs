@@ -49,7 +49,7 @@ impl Redating {
     /// Redates a record of the global partition, whose deadline belongs to its key and does not move.
     pub fn redate_global_record(self, state: &mut Session) {
         if let SessionState::Live(body) = &mut state.root {
-            redate_cutoffs(body, self);
+            redate_cutoffs(body, self.limit_ms(), self.now_ms);
         }
         self.redate_timestamps(state);
     }

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use super::{AuthState, AuthStateView};
-use crate::directory::provider_logout::{CLAIMS, ProviderClaim};
 
 pub(super) const LAST_USER_PREFIX: &str = "redis.last_user:";
 /// Marks a login whose user comes from Spring's principal index, which overrides the content.
@@ -31,11 +30,6 @@ pub fn is_claim(method: &str) -> bool {
 #[must_use]
 pub fn claim_in_method<'a>(method: &'a str, claim: &str) -> Option<&'a str> {
     method.strip_prefix(CLAIM_PREFIX)?.strip_prefix(claim)?.strip_prefix(':')
-}
-
-/// Returns the claims by which a provider's logout can find a login, with their values.
-pub fn claims_of_redis_login(login: &AuthState) -> impl Iterator<Item = (ProviderClaim, &str)> {
-    CLAIMS.into_iter().filter_map(|claim| Some((claim, claim.value_in(login)?)))
 }
 
 fn attributed_user<'a>(principal: &'a str, mut methods: impl Iterator<Item = &'a str>) -> &'a str {

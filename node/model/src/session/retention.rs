@@ -6,18 +6,16 @@
 //! it expires. The storage engine keeps it longer while a replica may lack the tombstone. A session that has merely
 //! expired is usually collected much earlier, as `early_collection` explains.
 
-use super::limits::DAY_MS;
+use super::durations::DAY_MS;
 use super::{RedisKeyGeneration, Session, SessionLimits, SessionState};
+
+pub use super::durations::RETENTION_AFTER_LAST_USE_MS;
 
 /// The timeout that stands for "no timeout": 100 years, in milliseconds.
 ///
 /// As an absolute timeout, it lets a session live for as long as it is used. As an idle timeout, it means
 /// that a Redis key has no TTL.
 pub const UNLIMITED_TIMEOUT_MS: u64 = 100 * 365 * DAY_MS;
-
-/// How long the record of a Redis key, or of a session without an absolute timeout, is kept after its last
-/// use or revocation, in milliseconds.
-pub const RETENTION_AFTER_LAST_USE_MS: u64 = 90 * DAY_MS;
 
 /// Returns whether a session has no absolute timeout, so that it lives for as long as it is used. Such a
 /// session stores an absolute deadline that is about 100 years after its creation.

@@ -2,11 +2,8 @@
 
 use std::cmp::Ordering;
 
-use bytes::Bytes;
-
 use super::birth::CreationMetadata;
 use super::body::LiveSessionBody;
-use super::codec::{DecodeError, DecodeLimits};
 use super::generation::RedisKeyGeneration;
 use super::revocation::Revocation;
 use super::stamp::Stamp;
@@ -141,25 +138,6 @@ impl Session {
             SessionState::Live(body) => Some(body),
             SessionState::Revoked(_) => None,
         }
-    }
-
-    /// Decodes and merges several states of the same session. Returns `None` if `states` is empty.
-    ///
-    /// # Errors
-    /// Returns a [`DecodeError`] if a state is malformed or exceeds `limits`.
-    pub fn decode_and_merge<'a>(
-        states: impl IntoIterator<Item = &'a Bytes>,
-        limits: &DecodeLimits,
-    ) -> Result<Option<Self>, DecodeError> {
-        let mut merged: Option<Self> = None;
-        for state in states {
-            let state = Self::decode(state, limits)?;
-            match &mut merged {
-                Some(merged) => merged.merge(state),
-                None => merged = Some(state),
-            }
-        }
-        Ok(merged)
     }
 
     /// Merges `other` into this session. `other` can be a full copy of the same session, or only some changes

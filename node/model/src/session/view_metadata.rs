@@ -1,4 +1,4 @@
-//! Reads what clients never see from an encoded record: its owner, login conflicts, tombstone counts and raw sets.
+//! Reads what clients never see from an encoded record: its owner, last user, login conflicts, tombstone counts and raw sets.
 
 use super::codec::{Decoder, RecordSection};
 use super::identity::{Identity, LoginAgreement};
@@ -19,6 +19,31 @@ impl<'a> SessionView<'a> {
             return Ok(ContentOwner::default());
         }
         decoder.read_reserved_set(|_| {})
+    }
+
+    /// Unstable. Returns the user who is logged in or has left, or an empty string if there is none. Call this before
+    /// taking the login.
+    #[doc(hidden)]
+    pub fn last_user(&self) -> Result<&'a str, DecodeError> {
+        if !RecordSection::Auth.is_in_mask(self.section_mask) {
+            return Ok("");
+        }
+        let mut decoder = self.decoder.clone();
+        loop {
+            let (_, has_more) = decoder.read_register_write_header()?;
+            let user = decoder.read_auth_state_view()?.map_or("", |login| login.last_user());
+            if !user.is_empty() || !has_more {
+                return Ok(user);
+            }
+        }
+    }
+
+    /// Unstable. Returns how many earlier logins the session has had. A user who leaves keeps the number until the next
+    /// login. Call this before taking the login.
+    #[doc(hidden)]
+    pub fn login_number(&self) -> Result<u32, DecodeError> {
+        let is_anonymous = self.clone().take_auth_state()?.is_none_or(|login| login.principal.is_empty());
+        Ok(self.owner()?.generation.saturating_sub(is_anonymous.into()))
     }
 
     /// Returns how the session's logins relate. Call this before taking the login.

@@ -11,10 +11,10 @@ pub mod settlement;
 #[cfg(test)]
 mod tests;
 
-use bytes::Bytes;
 use ring::digest::{Context, SHA256};
 
 use super::Principal;
+use super::erasure_marker::LOGOUT_ID_SUFFIX;
 use super::principal::PRINCIPAL_NAME_ATTRIBUTE;
 use crate::command::{Changes, SetMemberChanges};
 use crate::session::epoch::GLOBAL_LOGOUTS_SET_NAME;
@@ -22,15 +22,12 @@ use crate::session::{Dot, Key, RegisterWrite, Session, Value, ValueKind};
 
 use self::progress::ErasureId;
 
-/// The reason in the tombstone of an erased principal's session.
-pub const ERASURE_REASON: &str = "erased";
+pub use super::erasure_marker::ERASURE_REASON;
 
 /// Stores the principal's hash. After a restore, the time of the original erasure follows it.
 const ERASURE_ATTRIBUTE: &str = "erased";
 /// Stores the keys of the principal's session lists.
 const LISTS_ATTRIBUTE: &str = "lists";
-/// Follows the 16 random bytes of a logout's ID if the logout is an erasure.
-const LOGOUT_ID_SUFFIX: &[u8] = b"e";
 
 /// The erasure of one principal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,10 +132,6 @@ pub fn read_list_keys(record: &Session) -> Vec<Key> {
 pub fn last_logout_ms(record: &Session) -> Option<u64> {
     let writes = [PRINCIPAL_NAME_ATTRIBUTE, LISTS_ATTRIBUTE].map(|name| attribute_writes(record, name));
     writes.into_iter().flatten().map(|write| write.timestamp().wall_ms()).max()
-}
-
-pub(super) fn is_erasure(logout_id: &Bytes) -> bool {
-    logout_id.get(16..) == Some(LOGOUT_ID_SUFFIX)
 }
 
 fn attribute_writes<'a>(record: &'a Session, name: &str) -> &'a [RegisterWrite<Value>] {

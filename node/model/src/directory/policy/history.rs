@@ -9,7 +9,6 @@ use super::{
 };
 use crate::command::Changes;
 use crate::directory::{SessionLimitAction, SessionListEntry};
-use crate::session::redating::Redating;
 use crate::session::{LiveSessionBody, RedisKeyGeneration, Session, SessionView};
 use crate::step::RENEWALS_PER_IDLE_TIMEOUT_MAX;
 
@@ -169,9 +168,9 @@ impl PolicyHistory {
     }
 }
 
-/// Moves the times in a policy's future-dated writes back by each write's lead. A cutoff in the future would end every
-/// new session until then.
-pub(crate) fn redate_cutoffs(body: &mut LiveSessionBody, redating: Redating) {
+/// Moves the times in a policy's writes that are dated after `limit_ms` back by each write's lead over `now_ms`. A cutoff
+/// in the future would end every new session until then.
+pub(crate) fn redate_cutoffs(body: &mut LiveSessionBody, limit_ms: u64, now_ms: u64) {
     let times = [
         NAMESPACE_LOGOUT_TIME_ATTRIBUTE,
         LOGGED_OUT_BEFORE,
@@ -184,8 +183,9 @@ pub(crate) fn redate_cutoffs(body: &mut LiveSessionBody, redating: Redating) {
         body.attributes.iter_mut().filter(|(name, _)| times.iter().any(|it| name.starts_with(it)));
     for write in registers.flat_map(|(_, register)| register.writes_mut()) {
         let Some(time_ms) = write.value.as_ref().and_then(parse_setting) else { continue };
-        if redating.is_future(write.hlc) {
-            let lead_ms = write.timestamp().wall_ms() - redating.now_ms;
+        let written_ms = write.timestamp().wall_ms();
+        if written_ms > limit_ms {
+            let lead_ms = written_ms - now_ms;
             write.value = Some(encode_setting(time_ms.saturating_sub(lead_ms)));
         }
     }

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use crate::command::{Changes, Create};
+use crate::session::durations::{HOUR_MS, MINUTE_MS};
 use crate::session::{
     Dot, Key, LiveSessionBody, Register, Session, SessionFieldName, SessionLimits, Value, ValueKind,
 };
@@ -115,9 +116,6 @@ settings! {
     sessions_max, on_sessions_max, adopted_ids_allowed, tighten_at_once,
     write_consistency, read_consistency, durability,
 }
-
-const MINUTE_MS: u64 = 60_000;
-const HOUR_MS: u64 = 60 * MINUTE_MS;
 
 impl NamespacePolicy {
     /// The names of the predefined policies, which follow the assurance levels of NIST SP 800-63B-4, section

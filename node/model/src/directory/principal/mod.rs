@@ -13,7 +13,7 @@ use bytes::Bytes;
 use crdts::CvRDT;
 
 use super::entry::{SessionListEntry, SessionListEntryHeader};
-use super::erasure::{ERASURE_REASON, is_erasure};
+use super::erasure_marker::{ERASURE_REASON, is_erasure};
 use crate::command::{Changes, SetMemberChanges};
 use crate::session::codec::excerpt;
 use crate::session::epoch::{GLOBAL_LOGOUTS_SET_NAME, REVOKED_SESSIONS_SET_NAME, includes_all_writes};

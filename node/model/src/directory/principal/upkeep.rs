@@ -7,7 +7,7 @@ use super::{
 };
 use crate::command::Changes;
 use crate::directory::SessionListEntry;
-use crate::directory::erasure::is_erasure;
+use crate::directory::erasure_marker::is_erasure;
 use crate::session::Key;
 use crate::session::epoch::GLOBAL_LOGOUTS_SET_NAME;
 

@@ -132,6 +132,25 @@ impl Session {
             .filter(|it| it.has_ended() == prefix.replaced.is_empty())
             .ok_or(DecodeError::Malformed("the log entry's prefix does not match its fragment"))
     }
+
+    /// Decodes and merges several states of the same session. Returns `None` if `states` is empty.
+    ///
+    /// # Errors
+    /// Returns a [`DecodeError`] if a state is malformed or exceeds `limits`.
+    pub fn decode_and_merge<'a>(
+        states: impl IntoIterator<Item = &'a Bytes>,
+        limits: &DecodeLimits,
+    ) -> Result<Option<Self>, DecodeError> {
+        let mut merged: Option<Self> = None;
+        for state in states {
+            let state = Self::decode(state, limits)?;
+            match &mut merged {
+                Some(merged) => merged.merge(state),
+                None => merged = Some(state),
+            }
+        }
+        Ok(merged)
+    }
 }
 
 /// An optional section of an encoded session. Each discriminant is the section's bit in the mask that lists

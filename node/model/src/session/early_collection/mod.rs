@@ -11,7 +11,7 @@
 
 use bytes::Bytes;
 
-use super::limits::DAY_MS;
+use super::durations::DAY_MS;
 use super::retention::UNLIMITED_TIMEOUT_MS;
 use super::{LiveSessionBody, RedisKeyGeneration, Session, SessionView, SetMemberPresence};
 use crate::command::{RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite};

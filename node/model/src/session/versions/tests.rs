@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::command::{Changes, Command, Create, Update};
 use crate::session::SessionLimits;
-use crate::session::limits::DAY_MS;
+use crate::session::durations::DAY_MS;
 use crate::step::testing::{dot, run_step};
 
 const NOW_MS: u64 = 1_800_000_000_000;
