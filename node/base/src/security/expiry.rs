@@ -4,7 +4,8 @@
 
 use std::ops::RangeInclusive;
 
-use super::CERTIFICATE_EXPIRY_WARNING_DAYS;
+/// The most days before a certificate expires that a node warns of it. Short-lived certificates get less notice.
+pub const CERTIFICATE_EXPIRY_WARNING_DAYS: u64 = 30;
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;

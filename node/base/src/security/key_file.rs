@@ -138,6 +138,17 @@ impl KeyEntry {
     }
 }
 
+impl ClusterKey {
+    /// Reads a key file that contains 64 hexadecimal digits. Surrounding whitespace is ignored. From a file that
+    /// `sojourn keys rotate` has written, it returns the oldest key.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read or has any other content.
+    pub fn read(path: &Path) -> Result<Self, KeyError> {
+        KeyFile::read(path).map(|file| file.first_key().duplicate())
+    }
+}
+
 impl KeyFile {
     /// Reads and parses a file.
     ///
@@ -322,6 +333,27 @@ mod tests {
 
     fn accepted(file: &KeyFile, kind: KeyKind) -> Vec<Option<KeyFingerprint>> {
         file.accepted_entries(kind).map(KeyEntry::fingerprint).collect()
+    }
+
+    #[test]
+    fn reads_key_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("cluster.key");
+        std::fs::write(&path, format!("{}\n", "0f".repeat(32))).unwrap();
+        assert_eq!(*ClusterKey::read(&path).unwrap().to_hex(), "0f".repeat(32));
+    }
+
+    #[test]
+    fn rejects_malformed_key_file_without_leaking_contents() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("cluster.key");
+        for text in ["", "secret-but-short", &"0g".repeat(32), &"0f".repeat(33)] {
+            std::fs::write(&path, text).unwrap();
+            let message = ClusterKey::read(&path).unwrap_err().to_string();
+            assert!(message.contains("64 hexadecimal digits"), "{message}");
+            assert!(text.is_empty() || !message.contains(text));
+        }
+        assert!(matches!(ClusterKey::read(&dir.path().join("none")), Err(KeyError::Unreadable { .. })));
     }
 
     proptest! {

@@ -1,11 +1,8 @@
 //! The cluster key, and the keys that are derived from it for each purpose.
 
-use std::path::Path;
-
 use zeroize::{Zeroize, Zeroizing};
 
 use super::KeyFingerprint;
-use super::key_file::KeyFile;
 
 const SESSION_SECRET_DERIVATION_CONTEXT: &str = "sojourn 2026-11 session key hash v1";
 const AT_REST_KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-11 store sealing v1";
@@ -39,17 +36,12 @@ pub enum KeyError {
 }
 
 impl ClusterKey {
-    /// Reads a key file that contains 64 hexadecimal digits. Surrounding whitespace is ignored. From a file that
-    /// `sojourn keys rotate` has written, it returns the oldest key.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read or has any other content.
-    pub fn read(path: &Path) -> Result<Self, KeyError> {
-        KeyFile::read(path).map(|file| Self { bytes: file.first_key().bytes })
-    }
-
     pub(super) fn from_bytes(bytes: [u8; 32]) -> Self {
         Self { bytes }
+    }
+
+    pub(super) fn duplicate(&self) -> Self {
+        Self { bytes: self.bytes }
     }
 
     pub(super) fn to_hex(&self) -> Zeroizing<String> {
@@ -129,27 +121,6 @@ fn parse_hex_digit(digit: u8) -> Option<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn reads_key_file() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("cluster.key");
-        std::fs::write(&path, format!("{}\n", "0f".repeat(32))).unwrap();
-        assert_eq!(ClusterKey::read(&path).unwrap().bytes, [15; 32]);
-    }
-
-    #[test]
-    fn rejects_malformed_key_file_without_leaking_contents() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("cluster.key");
-        for text in ["", "secret-but-short", &"0g".repeat(32), &"0f".repeat(33)] {
-            std::fs::write(&path, text).unwrap();
-            let message = ClusterKey::read(&path).unwrap_err().to_string();
-            assert!(message.contains("64 hexadecimal digits"), "{message}");
-            assert!(text.is_empty() || !message.contains(text));
-        }
-        assert!(matches!(ClusterKey::read(&dir.path().join("none")), Err(KeyError::Unreadable { .. })));
-    }
 
     #[test]
     fn derived_keys_differ_and_debug_output_is_redacted() {

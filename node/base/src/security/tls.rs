@@ -16,6 +16,7 @@ use sojourn_files::text;
 use tokio::sync::watch;
 
 use super::certificate::CertificateInfo;
+pub use super::expiry::CERTIFICATE_EXPIRY_WARNING_DAYS;
 use super::identity::PeerIdentity;
 use super::own_certificate;
 use super::revocations::CertificateRegistry;
@@ -30,9 +31,6 @@ use super::trust::{TrustSummary, is_crl_signed_by_any_ca};
 use crate::env::Clock;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
-
-/// The most days before a certificate expires that a node warns of it. Short-lived certificates get less notice.
-pub const CERTIFICATE_EXPIRY_WARNING_DAYS: u64 = 30;
 
 /// The paths of a node's TLS files.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -11,8 +11,9 @@ use tower::{Layer, Service};
 
 use super::admission::AdmissionPolicy;
 use super::incoming::PeerConnection;
-use super::logouts::{LogoutTasks, is_logout_method};
+use super::logouts::LogoutTasks;
 use super::metering::StreamMemoryTracker;
+use super::methods::{is_logout_method, is_node_only_path};
 use super::open_request::OpenRequest;
 use super::rejection::reject_request;
 use super::request_body::limit_request_body;
@@ -20,9 +21,6 @@ use crate::env::Spawn;
 use crate::security::PeerIdentity;
 use crate::security::revocations::CERTIFICATE_REVOKED_MESSAGE;
 use crate::status::{Failure, Reason};
-
-/// The path prefixes of the internal services, which only nodes may call.
-const NODE_ONLY_PATH_PREFIXES: [&str; 2] = ["/sojourn.replication.", "/sojourn.membership."];
 
 /// A tower layer that rejects unauthorized gRPC requests:
 ///
@@ -125,10 +123,6 @@ where
         });
         if is_logout { self.logouts.run(response, account.as_ref()) } else { response }
     }
-}
-
-pub(super) fn is_node_only_path(path: &str) -> bool {
-    NODE_ONLY_PATH_PREFIXES.iter().any(|prefix| path.starts_with(prefix))
 }
 
 /// Returns the caller's identity if the caller may call the method at `path`.

@@ -15,22 +15,6 @@ use crate::env::Spawn;
 /// The maximum number of logouts that continue without a sender. No connection or stream limit covers them.
 const ABANDONED_LOGOUTS_MAX: usize = 1_024;
 
-const LOGOUT_METHODS: [&str; 8] = [
-    "/sojourn.session.v1.SessionService/Revoke",
-    "/sojourn.directory.v1.DirectoryService/EndSession",
-    "/sojourn.directory.v1.DirectoryService/EndAllSessions",
-    "/sojourn.directory.v1.DirectoryService/EndNamespace",
-    "/sojourn.directory.v1.ErasureService/ErasePrincipal",
-    "/sojourn.access.v1.AccessService/RevokeApiKey",
-    "/sojourn.access.v1.AccessService/RevokeCertificate",
-    "/sojourn.access.v1.AccessService/SetGrants",
-];
-
-/// Returns whether the gRPC method at `path` is a logout, or can revoke access.
-pub fn is_logout_method(path: &str) -> bool {
-    LOGOUT_METHODS.contains(&path)
-}
-
 /// Runs logouts in their own tasks. Clones share the limit on logouts that have lost their sender.
 #[derive(Clone)]
 pub struct LogoutTasks {

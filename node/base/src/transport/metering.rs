@@ -1,14 +1,9 @@
 //! Counts the request messages of a gRPC stream against the buffer account of its connection.
 
-use std::sync::Arc;
-
 use parking_lot::Mutex;
-use tonic::body::Body;
-use tonic::codegen::http::Request;
 
 use super::buffers::{BufferMemoryGuard, ConnectionMemoryAccount};
 use super::decoded_size::MessageSize;
-use super::request_body::limit_request_body;
 
 /// Counts the request messages of one gRPC stream toward its connection's limit. Handlers can get the meter
 /// from the extensions of a client's request.
@@ -25,22 +20,13 @@ struct RequestBufferUsage {
 }
 
 impl StreamMemoryTracker {
-    /// Creates a meter that tracks the buffer memory of `request`, and stores the meter in the request's
-    /// extensions. Also wraps the request body, so that the body limits its messages and reports their sizes.
-    /// Keep the meter until the request has been handled.
-    pub fn attach_to_request(
-        connection_memory_account: ConnectionMemoryAccount,
-        request: &mut Request<Body>,
-    ) -> Arc<Self> {
+    pub(super) fn new(connection_memory_account: ConnectionMemoryAccount) -> Self {
         let request_usage = Mutex::new(RequestBufferUsage {
             receive_buffer: connection_memory_account.track_memory(0),
             decoded_message: connection_memory_account.track_memory(0),
             last_message: MessageSize::default(),
         });
-        let meter = Arc::new(Self { connection_memory_account, request_usage });
-        limit_request_body(request, Some(meter.clone()));
-        request.extensions_mut().insert(meter.clone());
-        meter
+        Self { connection_memory_account, request_usage }
     }
 
     /// Counts the encoded and decoded size of the most recently received request message toward the

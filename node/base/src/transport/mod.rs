@@ -16,6 +16,7 @@ mod incoming;
 mod limits;
 mod logouts;
 mod metering;
+mod methods;
 mod open_request;
 mod rejection;
 mod request_body;
@@ -31,8 +32,9 @@ pub use buffers::{
 pub use channels::{ExpectedPeerIdentity, PeerAddressOverrides, PeerChannels, TlsChannels};
 pub use incoming::PeerConnection;
 pub use limits::TransportLimits;
-pub use logouts::{LogoutTasks, is_logout_method};
+pub use logouts::LogoutTasks;
 pub use metering::StreamMemoryTracker;
+pub use methods::is_logout_method;
 pub use open_request::OpenRequest;
 pub use rejection::discard_request_body;
 pub use request_body::is_malformed_message_error;

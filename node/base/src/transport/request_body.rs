@@ -12,9 +12,10 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Request;
 
+use super::buffers::ConnectionMemoryAccount;
 use super::decoded_size::{MessageScanner, ScanError};
-use super::logouts::is_logout_method;
 use super::metering::StreamMemoryTracker;
+use super::methods::is_logout_method;
 use crate::status::{Failure, Reason};
 
 /// How long a client may take to send a request that consists of one message.
@@ -25,6 +26,21 @@ const MALFORMED_MESSAGE_TEXT: &str = "failed to decode Protobuf message";
 /// Returns whether `status` reports that a request message is not valid protobuf.
 pub fn is_malformed_message_error(status: &Status) -> bool {
     status.message().starts_with(MALFORMED_MESSAGE_TEXT)
+}
+
+impl StreamMemoryTracker {
+    /// Creates a meter that tracks the buffer memory of `request`, and stores the meter in the request's
+    /// extensions. Also wraps the request body, so that the body limits its messages and reports their sizes.
+    /// Keep the meter until the request has been handled.
+    pub fn attach_to_request(
+        connection_memory_account: ConnectionMemoryAccount,
+        request: &mut Request<Body>,
+    ) -> Arc<Self> {
+        let meter = Arc::new(Self::new(connection_memory_account));
+        limit_request_body(request, Some(meter.clone()));
+        request.extensions_mut().insert(meter.clone());
+        meter
+    }
 }
 
 /// Applies the limits to the body of `request`. Without a `meter`, only the decoded size is limited.

@@ -13,7 +13,7 @@ mod tests;
 use prost::encoding::WireType;
 
 use self::schema::{AllocatingField, RequestSchema};
-use super::guard::is_node_only_path;
+use super::methods::is_node_only_path;
 
 /// The size of a gRPC message prefix: one flag byte and a 4-byte length.
 const MESSAGE_PREFIX_BYTES: usize = 5;
