@@ -152,7 +152,7 @@ pub enum MembershipError {
     /// This node cannot run the recovery from a permanent loss of the Raft majority, for the contained
     /// reason.
     #[error(transparent)]
-    Unfit(#[from] super::recovery::RecoveryError),
+    Unfit(#[from] RecoveryError),
     /// A disk operation failed.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -170,6 +170,48 @@ impl MembershipError {
     pub(crate) fn is_own_certificate_revoked(&self) -> bool {
         matches!(self, Self::RefusedByPeer { detail, .. } if detail == CERTIFICATE_REVOKED_MESSAGE)
     }
+}
+
+/// The reason that this node may not recover the cluster from the loss of its Raft majority.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RecoveryError {
+    /// The data directory has never belonged to a cluster member.
+    #[error(
+        "this data directory has never belonged to a cluster member; run the recovery on a node that was a \
+         member"
+    )]
+    NoMember,
+    /// This node was removed from the cluster.
+    #[error("replica {0} was removed from the cluster; run the recovery on a node that is still a member")]
+    Removed(ReplicaId),
+    /// A majority of the Raft voters is still available, so no recovery is needed.
+    #[error(
+        "no recovery is needed: {there} of {voters} voters are available, including this node; start it, and \
+         they will elect a leader"
+    )]
+    MajorityIsThere {
+        /// The number of Raft voters that are available, including this node.
+        there: usize,
+        /// The total number of Raft voters.
+        voters: usize,
+    },
+    /// The node with this name has a newer Raft log than this node, so the recovery must run on that node
+    /// instead.
+    #[error("{0} has a newer membership log than this node; run the recovery on that node")]
+    NewerElsewhere(String),
+    /// The nodes with these names did not respond, but the operator did not list them as permanently lost.
+    #[error(
+        "{} did not respond. Start every node that still has its data directory. If all of these nodes are \
+         permanently lost, confirm that with --lost {}", .0.join(", "), .0.join(",")
+    )]
+    Silent(Vec<String>),
+    /// The operator listed the node with this name as permanently lost, but it is running: it responds, or
+    /// another node is connected to it.
+    #[error("{0} is not lost: it responds, or a responding node is connected to it")]
+    NotLost(String),
+    /// The operator listed this name as permanently lost, but the cluster has no node with that name.
+    #[error("this cluster has no node named {0}")]
+    Unknown(String),
 }
 
 /// Returns [`MembershipError::Removed`] if `state` is `Removed`.

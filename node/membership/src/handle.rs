@@ -4,21 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sojourn_base::env::Environment;
-use sojourn_base::transport::PeerChannels;
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::membership::v1::membership_service_server::MembershipServiceServer;
-use sojourn_storage::store::{Store, StoreError};
+use sojourn_storage::store::StoreError;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::cluster_record::RecordInputs;
 use super::core::MembershipCore;
 use super::service::{JoinObserver, MembershipServiceImpl};
-use super::{
-    ChangeOutcome, LocalNode, Membership, MembershipChange, MembershipConfig, MembershipError,
-    MembershipWatch, StartupService, start,
-};
+use super::{ChangeOutcome, Membership, MembershipChange, MembershipError, MembershipWatch};
 
 /// A handle to this node's running membership service. Dropping the handle does not stop the service; call
 /// [`MembershipHandle::shutdown`].
@@ -30,40 +24,6 @@ pub struct MembershipHandle {
 }
 
 impl MembershipHandle {
-    /// Starts the membership service, by bootstrapping a new cluster, joining one through the seed nodes, or
-    /// resuming from disk.
-    ///
-    /// Returns as soon as the node has a replica ID. A node that bootstraps the cluster also waits until it
-    /// is active. Resuming from disk does not need any other node.
-    ///
-    /// While this function runs, the caller must serve [`StartupService::service`] of `startup_service`,
-    /// because nodes that start together ask each other whether a cluster exists. Afterward, the caller must
-    /// immediately serve [`MembershipHandle::service`], because a joining node becomes active only once the
-    /// leader reaches it.
-    ///
-    /// # Errors
-    /// Fails if a setting is invalid, the disk belongs to another cluster or node, this node was removed, the
-    /// cluster rejects the node, or the node cannot join within `join_timeout_ms`.
-    pub async fn start(
-        local: LocalNode,
-        config: MembershipConfig,
-        store: Arc<dyn Store>,
-        env: Environment,
-        channels: Arc<dyn PeerChannels>,
-        startup_service: &StartupService,
-    ) -> Result<Self, MembershipError> {
-        start::start_membership_service(
-            local,
-            config,
-            RecordInputs::default(),
-            store,
-            env,
-            channels,
-            startup_service,
-        )
-        .await
-    }
-
     /// Returns a receiver that provides the current membership and notifies of changes.
     #[must_use]
     pub fn watch(&self) -> MembershipWatch {

@@ -15,13 +15,16 @@ use sojourn_storage::store::keys::DISK_FORMAT_VERSION;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use super::bootstrap::NODE_STARTING_STATUS_DETAILS;
 use super::cluster_record::RecordKeeper;
 use super::identity::decode_hex;
 use super::{
     ChangeOutcome, ChangeRejection, ClusterState, JoinCandidate, MembershipChange, MembershipError,
     MembershipWatch, disk,
 };
+
+/// The gRPC status details that mark an error as coming from a node that is still starting. Such a node
+/// cannot report yet whether a cluster exists, so the caller treats it as unreachable.
+pub(super) const NODE_STARTING_STATUS_DETAILS: &[u8] = b"starting";
 
 /// Sends requests to the membership service of other nodes.
 #[derive(Clone)]

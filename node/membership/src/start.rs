@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::addresses::{AddressExchange, SavedPeerAddresses};
 use super::announce::register_node_until_committed;
-use super::bootstrap::{BootstrapOrJoinContext, obtain_replica_id};
+use super::bootstrap::{BOOTSTRAP_REPLICA_ID, BootstrapOrJoinContext, obtain_replica_id};
 use super::cluster_record::{ClusterRecord, RecordInputs, RecordKeeper};
 use super::core::MembershipCore;
 use super::disk::MembershipStore;
@@ -34,9 +34,6 @@ use super::{
     ClusterState, JoinCandidate, LocalNode, MembershipConfig, MembershipError, MembershipHandle,
     StartupService, election_backoff, reconcile, removal_check,
 };
-
-/// The replica ID of the node that bootstraps the cluster.
-pub(super) const BOOTSTRAP_REPLICA_ID: ReplicaId = ReplicaId(1);
 
 /// Bootstraps, joins or resumes the cluster's Raft group on this node.
 ///
@@ -295,6 +292,40 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
 }
 
 impl MembershipHandle {
+    /// Starts the membership service, by bootstrapping a new cluster, joining one through the seed nodes, or
+    /// resuming from disk.
+    ///
+    /// Returns as soon as the node has a replica ID. A node that bootstraps the cluster also waits until it
+    /// is active. Resuming from disk does not need any other node.
+    ///
+    /// While this function runs, the caller must serve [`StartupService::service`] of `startup_service`,
+    /// because nodes that start together ask each other whether a cluster exists. Afterward, the caller must
+    /// immediately serve [`MembershipHandle::service`], because a joining node becomes active only once the
+    /// leader reaches it.
+    ///
+    /// # Errors
+    /// Fails if a setting is invalid, the disk belongs to another cluster or node, this node was removed, the
+    /// cluster rejects the node, or the node cannot join within `join_timeout_ms`.
+    pub async fn start(
+        local: LocalNode,
+        config: MembershipConfig,
+        store: Arc<dyn Store>,
+        env: Environment,
+        channels: Arc<dyn PeerChannels>,
+        startup_service: &StartupService,
+    ) -> Result<Self, MembershipError> {
+        start_membership_service(
+            local,
+            config,
+            RecordInputs::default(),
+            store,
+            env,
+            channels,
+            startup_service,
+        )
+        .await
+    }
+
     /// Spawns a task that must run until the membership shuts down.
     fn spawn_worker(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.membership_core.env.spawn.spawn_worker_until(name, &self.shutdown_token, task);

@@ -7,6 +7,7 @@
 
 mod book;
 mod contacts;
+mod discovery;
 mod exchange;
 
 pub use self::book::{AddressAnnouncement, AddressBook};

@@ -13,10 +13,12 @@ use crate::addresses::SavedPeerAddresses;
 use crate::core::Backoff;
 use crate::disk::MembershipStore;
 use crate::peers::PeerClients;
-use crate::start::BOOTSTRAP_REPLICA_ID;
 use crate::{
     ChangeRejection, ClusterState, JoinCandidate, LocalNode, MembershipConfig, MembershipError, join,
 };
+
+/// The replica ID of the node that bootstraps the cluster.
+pub(crate) const BOOTSTRAP_REPLICA_ID: ReplicaId = ReplicaId(1);
 
 /// How long a node that is waiting to bootstrap the cluster delays its first warning about seed nodes that
 /// have not responded.

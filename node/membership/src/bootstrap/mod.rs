@@ -8,7 +8,5 @@ mod decision;
 mod enrollment;
 mod startup_service;
 
-pub(super) use self::enrollment::{BootstrapOrJoinContext, obtain_replica_id};
+pub(super) use self::enrollment::{BOOTSTRAP_REPLICA_ID, BootstrapOrJoinContext, obtain_replica_id};
 pub use self::startup_service::StartupService;
-
-pub(super) use self::startup_service::NODE_STARTING_STATUS_DETAILS;

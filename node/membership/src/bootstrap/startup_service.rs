@@ -14,12 +14,9 @@ use sojourn_proto::membership::v1::{
 use tokio::sync::Notify;
 use tonic::{Code, Request, Response, Status, async_trait};
 
+use crate::peers::NODE_STARTING_STATUS_DETAILS;
 use crate::service::{authenticate_node, change_rejection_to_grpc_status};
 use crate::{ChangeRejection, LocalNode};
-
-/// The gRPC status details that mark an error as coming from a node that is still starting. Such a node
-/// cannot report yet whether a cluster exists, so the caller treats it as unreachable.
-pub(crate) const NODE_STARTING_STATUS_DETAILS: &[u8] = b"starting";
 
 /// Handles membership requests from other nodes until this node has joined or bootstrapped a cluster.
 #[derive(Clone, Default)]
