@@ -27,3 +27,22 @@ pub struct AccessConfig {
     /// The path of the file with the hashes of the API keys that the HTTP port accepts. Default: empty.
     pub api_keys_file: PathBuf,
 }
+
+impl SecuritySetting {
+    /// Returns whether only the nodes of one region must agree. A region may have its own passwords, and a network
+    /// that needs more or less protection.
+    #[must_use]
+    pub fn is_regional(self, access: &AccessSettings) -> bool {
+        match self {
+            Self::ApiKeys => access.api_keys_are_regional,
+            Self::ConsolePassword
+            | Self::MetricsLogin
+            | Self::OperationsTls
+            | Self::RedisPassword
+            | Self::RedisTls
+            | Self::RedisUsers
+            | Self::TokenClients => true,
+            _ => false,
+        }
+    }
+}

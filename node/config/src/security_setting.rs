@@ -2,8 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::AccessSettings;
-
 macro_rules! security_settings {
     ($($variant:ident = $name:literal;)*) => {
         /// Unstable. A setting that should mean the same on all nodes that use it.
@@ -54,23 +52,4 @@ security_settings! {
     IdleTimeoutMax = "session.idle_timeout_ms_max";
     Authorities = "tls.ca_file";
     Revocations = "tls.crl_file";
-}
-
-impl SecuritySetting {
-    /// Returns whether only the nodes of one region must agree. A region may have its own passwords, and a network
-    /// that needs more or less protection.
-    #[must_use]
-    pub fn is_regional(self, access: &AccessSettings) -> bool {
-        match self {
-            Self::ApiKeys => access.api_keys_are_regional,
-            Self::ConsolePassword
-            | Self::MetricsLogin
-            | Self::OperationsTls
-            | Self::RedisPassword
-            | Self::RedisTls
-            | Self::RedisUsers
-            | Self::TokenClients => true,
-            _ => false,
-        }
-    }
 }
