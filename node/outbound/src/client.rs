@@ -11,7 +11,8 @@ use hyper_util::client::legacy::connect::proxy::Tunnel;
 use tokio::net::TcpStream;
 
 use crate::proxy::Proxy;
-use crate::route::{Route, RouteError};
+use crate::route::Route;
+use crate::rules::RouteError;
 use crate::tunnel::{AGENT, ProxyError, root_cause};
 
 /// The error of `reqwest`'s tunnels, which `hyper-util` does not export by name.

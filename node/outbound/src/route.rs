@@ -7,13 +7,8 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::proxy::Proxy;
-use crate::rules::ProxyRules;
+use crate::rules::{ProxyRules, RouteError};
 use crate::tls::{client_config, server_name};
-
-/// A setting prevents all requests to a server.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct RouteError(pub(crate) String);
 
 /// How to reach one server.
 #[derive(Debug)]
@@ -40,7 +35,8 @@ impl Route {
         let port = url.port_u16().unwrap_or(if uses_tls { 443 } else { 80 });
         let name = server_name(host).ok_or_else(|| RouteError(format!("{host:?} is not a valid host")))?;
         let proxy = rules.proxy_for(uses_tls, &name, port)?;
-        let tls = client_config(&name, roots, proxy.as_ref())
+        let https_proxy = proxy.as_ref().and_then(|proxy| Some((&proxy.name, proxy.tls_roots.as_deref()?)));
+        let tls = client_config(&name, roots, https_proxy)
             .map_err(|error| RouteError(format!("cannot configure TLS: {error}")))?;
         Ok(Self { address: format!("{host}:{port}"), name, uses_tls, tls: Arc::new(tls), proxy })
     }

@@ -7,7 +7,11 @@ use rustls::pki_types::ServerName;
 
 use crate::exceptions::{Exception, is_kubernetes_name, is_local};
 use crate::proxy::Proxy;
-use crate::route::RouteError;
+
+/// A setting prevents all requests to a server.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct RouteError(pub(crate) String);
 
 /// The proxy settings of a process. The default uses no proxy.
 #[derive(Clone, Debug, Default)]

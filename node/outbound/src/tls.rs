@@ -12,8 +12,6 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use crate::proxy::Proxy;
-
 /// Returns the CAs that the system trusts, without those that cannot be read.
 #[must_use]
 pub fn system_roots() -> RootCertStore {
@@ -30,14 +28,14 @@ pub(crate) fn server_name(host: &str) -> Option<ServerName<'static>> {
 pub(crate) fn client_config(
     server: &ServerName<'static>,
     server_roots: Arc<RootCertStore>,
-    proxy: Option<&Proxy>,
+    https_proxy: Option<(&ServerName<'static>, &RootCertStore)>,
 ) -> Result<ClientConfig, Error> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let algorithms = provider.signature_verification_algorithms;
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     // If both have the same name, the system's CAs could vouch for the server too, so only the server's apply.
-    let builder = match proxy {
-        Some(Proxy { name, tls_roots: Some(system_roots), .. }) if name != server => {
+    let builder = match https_proxy {
+        Some((name, system_roots)) if name != server => {
             // A company's private CA often issues the proxy's certificate as well.
             let proxy_roots = system_roots.roots.iter().chain(&server_roots.roots).cloned().collect();
             let verifier = Verifier { proxy: name.clone(), proxy_roots, server_roots, algorithms };
