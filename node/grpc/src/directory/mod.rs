@@ -4,6 +4,7 @@ mod adoption;
 mod erasure;
 mod policies;
 mod policy_audit;
+mod policy_convert;
 mod principals;
 mod service;
 

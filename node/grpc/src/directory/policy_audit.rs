@@ -5,7 +5,7 @@ use sojourn_model::directory::NamespacePolicy;
 use sojourn_proto::session::v1::{Consistency, Durability};
 use sojourn_service::internal::ChangedValues;
 
-use super::policies::encode_policy;
+use super::policy_convert::encode_policy;
 
 /// Lists the settings of both policies under their names in the API. Settings that use the default are left out.
 pub(super) fn describe_policy_change(old: &NamespacePolicy, new: &NamespacePolicy) -> ChangedValues {
