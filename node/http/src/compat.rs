@@ -9,7 +9,8 @@ use sojourn_config::Config;
 use sojourn_grpc::GrpcApi;
 use sojourn_service::access::AccessControl;
 
-use crate::server::{HttpPortError, HttpPortFiles, HttpServer, HttpServerInputs};
+use crate::error::HttpPortError;
+use crate::server::{HttpPortFiles, HttpServer, HttpServerInputs};
 
 /// The dependencies for constructing an [`HttpServer`].
 pub struct HttpServerDependencies<'a> {

@@ -1,148 +1,33 @@
-//! Serves one connection, and limits its memory and how long it stays open without an API key.
+//! Accepts and serves connections, and limits their memory and how long they stay open without an API key.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, poll_fn};
-use http_body_util::BodyExt;
-use hyper::body::{Body as _, Incoming};
+use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use parking_lot::Mutex;
-use sojourn_base::env::{Connection, Spawn};
-use sojourn_base::status::{Failure, Reason};
-use sojourn_base::transport::{
-    BufferMemoryGuard, ConnectionMemoryAccount, ConnectionSlot, OpenRequest, WriteTimeoutStream,
-};
-use sojourn_service::access::{Caller, ClientConcurrencyPermit};
+use sojourn_base::env::{Connection, Listener, Spawn};
+use sojourn_base::transport::{ConnectionSlot, WriteTimeoutStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
+use crate::connection_state::{ConnectionState, READ_TIMEOUT, REQUEST_HEADER_BYTES_MAX};
 use crate::pacing::{PacedStream, ReadTurn};
 use crate::request::start_request;
 use crate::server::HttpServer;
 
-/// How long a client may take to send a request's headers, and again to send a body that is read whole. It is
-/// also how long a connection stays open if it has not presented a valid API key.
-const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to wait after `accept` fails, for example because the process has run out of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long the requests in flight have to finish when their connection is closed.
 const CLOSE_GRACE_PERIOD: Duration = Duration::from_secs(10);
-/// The maximum size of a request's headers, in bytes. A gateway forwards all of a browser's cookies.
-const REQUEST_HEADER_BYTES_MAX: u32 = 64 << 10;
 /// The buffer memory that each connection may always use, in bytes. Any excess counts against the budget that
 /// all clients share.
 const BASE_BUFFER_BYTES_PER_CONNECTION: usize = 128 << 10;
-/// The tables of an HTTP/2 connection never shrink. They keep about its peak memory usage divided by this value.
-const RETAINED_MEMORY_DIVISOR: usize = 12;
-
-/// What a request's handler knows about its connection.
-pub(crate) struct ConnectionState {
-    /// The client's address, as `host:port`.
-    pub(crate) peer_address: String,
-    anonymous_memory: ConnectionMemoryAccount,
-    /// The part of `anonymous_memory` that remains in use after a burst of requests has been served.
-    retained_anonymous_memory: Mutex<BufferMemoryGuard>,
-    authenticated_memory: ConnectionMemoryAccount,
-    /// Canceled by the first request with a valid API key.
-    authenticated: CancellationToken,
-    authenticated_slot: OnceLock<ConnectionSlot>,
-    /// The connection counts against the limit of each client that has used it. Behind a proxy, there can be
-    /// several.
-    permits_by_client: Mutex<BTreeMap<String, ClientConcurrencyPermit>>,
-}
-
-/// Bytes that count toward their connection's memory usage until they are dropped.
-struct TrackedBytes {
-    bytes: Vec<u8>,
-    memory: BufferMemoryGuard,
-}
-
-impl AsRef<[u8]> for TrackedBytes {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
-
-impl ConnectionState {
-    /// Records that `caller` has sent a request with a valid API key. Fails if this connection would exceed the
-    /// client's connection limit.
-    pub(crate) fn admit(&self, caller: &Caller) -> Result<(), Failure> {
-        let client = caller.name().unwrap_or_default();
-        let mut permits = self.permits_by_client.lock();
-        if !permits.contains_key(client)
-            && let Some(permit) = caller.acquire_http_connection_slot()?
-        {
-            permits.insert(client.to_owned(), permit);
-        }
-        match self.authenticated_slot.get() {
-            Some(slot) => slot.mark_active(),
-            None => self.authenticated.cancel(),
-        }
-        Ok(())
-    }
-
-    pub(crate) fn is_authenticated(&self) -> bool {
-        self.authenticated.is_cancelled()
-    }
-
-    /// Returns the account that new buffers count against.
-    pub(crate) fn memory(&self) -> &ConnectionMemoryAccount {
-        if self.is_authenticated() { &self.authenticated_memory } else { &self.anonymous_memory }
-    }
-
-    /// Counts a new request toward the connection's memory usage.
-    pub(crate) fn open_request(&self, head_bytes: usize) -> OpenRequest {
-        let request = OpenRequest::new(self.memory(), head_bytes);
-        if !self.is_authenticated() {
-            let retained_bytes = self.anonymous_memory.used_bytes() / RETAINED_MEMORY_DIVISOR;
-            self.retained_anonymous_memory.lock().grow_to(retained_bytes);
-        }
-        request
-    }
-
-    /// Reads a whole request body of at most `bytes_max` bytes.
-    pub(crate) async fn read_body(&self, body: &mut Body, bytes_max: usize) -> Result<Bytes, Failure> {
-        let check_size = |bytes: u64| {
-            if bytes <= bytes_max as u64 {
-                return Ok(());
-            }
-            let failure =
-                Failure::new(Reason::LimitExceeded, format!("the request body exceeds {bytes_max} bytes"));
-            Err(failure
-                .with_metadata("field", "body")
-                .with_metadata("limit", bytes_max)
-                .with_metadata("actual", bytes))
-        };
-        check_size(body.size_hint().lower())?;
-        let mut read = TrackedBytes { bytes: Vec::new(), memory: self.memory().track_memory(0) };
-        let declared_bytes = body.size_hint().exact();
-        let read_frames = async {
-            while let Some(frame) = body.frame().await {
-                // HTTP/2 reports a closed connection even after a complete body, which may be a logout.
-                if frame.is_err() && declared_bytes == Some(read.bytes.len() as u64) {
-                    break;
-                }
-                let frame = frame.map_err(|_| Failure::invalid_field("body", "sent completely"))?;
-                let Some(data) = frame.data_ref() else { continue };
-                check_size((read.bytes.len() + data.len()) as u64)?;
-                read.bytes.extend_from_slice(data);
-                // hyper's own buffer grows with the body, up to this size.
-                read.memory
-                    .resize(read.bytes.capacity() + read.bytes.len().min(REQUEST_HEADER_BYTES_MAX as usize));
-            }
-            Ok::<(), Failure>(())
-        };
-        let timed_out = |_| Failure::new(Reason::TimedOut, "the request body did not arrive in time");
-        tokio::time::timeout(READ_TIMEOUT, read_frames).await.map_err(timed_out)??;
-        Ok(Bytes::from_owner(read))
-    }
-}
 
 /// Runs the tasks of HTTP/2 streams through the node's spawner. They end with their connection, which frees
 /// their buffers.
@@ -159,7 +44,32 @@ impl<Task: Future<Output = ()> + Send + 'static> hyper::rt::Executor<Task> for S
     }
 }
 
-pub(crate) async fn serve_connection(
+impl HttpServer {
+    /// Accepts connections until `stopping` is canceled. Open connections then finish their requests and close.
+    pub async fn serve(self, mut listener: Box<dyn Listener>, stopping: CancellationToken) {
+        let server = Arc::new(self);
+        for provider in server.providers.values() {
+            let run = Box::pin(provider.clone().run(stopping.clone()));
+            server.env.spawn.spawn_worker("http.oidc_keys", stopping.clone(), run);
+        }
+        while let Some(accepted) = stopping.run_until_cancelled(listener.accept()).await {
+            match accepted {
+                Ok((stream, addresses)) => {
+                    let slot = server.anonymous_slots.acquire().await;
+                    let from = addresses.peer_address;
+                    let connection = serve_connection(server.clone(), stream, from, slot, stopping.clone());
+                    server.env.spawn.spawn("http.api_connection", Box::pin(connection));
+                }
+                Err(error) => {
+                    sojourn_base::warn!(%error, "cannot accept a connection on the HTTP port");
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                }
+            }
+        }
+    }
+}
+
+async fn serve_connection(
     server: Arc<HttpServer>,
     stream: Box<dyn Connection>,
     peer_address: String,
@@ -167,18 +77,11 @@ pub(crate) async fn serve_connection(
     stopping: CancellationToken,
 ) {
     let stream = Box::new(WriteTimeoutStream::new(stream, server.limits.write_timeout()));
-    let anonymous_memory = server.anonymous_buffer_budget.register_connection();
-    let state = Arc::new(ConnectionState {
+    let state = Arc::new(ConnectionState::new(
         peer_address,
-        retained_anonymous_memory: Mutex::new(anonymous_memory.track_memory(0)),
-        anonymous_memory,
-        authenticated_memory: server
-            .client_buffer_budget
-            .register_connection(BASE_BUFFER_BYTES_PER_CONNECTION),
-        authenticated: CancellationToken::new(),
-        authenticated_slot: OnceLock::new(),
-        permits_by_client: Mutex::default(),
-    });
+        server.anonymous_buffer_budget.register_connection(),
+        server.client_buffer_budget.register_connection(BASE_BUFFER_BYTES_PER_CONNECTION),
+    ));
     let close_gracefully = stopping.child_token();
     tokio::select! {
         // An evicted connection must not read any more.

@@ -16,9 +16,9 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::ServiceExt;
 
-use crate::connection::ConnectionState;
-use crate::response::Response;
-use crate::router::{Client, presented_api_key, unsupported_request};
+use crate::connection_state::ConnectionState;
+use crate::response::{Response, unsupported_request};
+use crate::router::{Client, presented_api_key};
 use crate::server::HttpServer;
 
 const REFLECTION_PATHS: [&str; 2] = [

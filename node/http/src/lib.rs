@@ -5,7 +5,8 @@
 //!
 //! | module | responsibility |
 //! |---|---|
-//! | `server`, `connection` | Accept connections, and limit their number, memory and idle time. |
+//! | `server`, `error` | Set up the state that all connections share. |
+//! | `connection`, `connection_state` | Accept connections, and limit their number, memory and idle time. |
 //! | `pacing`, `request` | Count each request against a memory budget as soon as it arrives. |
 //! | `router` | Authenticates each request and chooses its handler. |
 //! | `grpc`, `connect` | Serve the session, directory and token services. |
@@ -19,6 +20,8 @@
 mod compat;
 mod connect;
 mod connection;
+mod connection_state;
+mod error;
 mod gateway;
 mod grpc;
 #[doc(hidden)]
@@ -32,4 +35,5 @@ mod routing;
 mod server;
 
 pub use compat::HttpServerDependencies;
-pub use server::{HttpPortError, HttpPortFiles, HttpServer};
+pub use error::HttpPortError;
+pub use server::{HttpPortFiles, HttpServer};

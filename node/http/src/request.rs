@@ -9,7 +9,7 @@ use hyper::body::Body as _;
 use sojourn_base::transport::{OpenRequest, discard_request_body, is_logout_method};
 use tonic::body::Body;
 
-use crate::connection::ConnectionState;
+use crate::connection_state::ConnectionState;
 use crate::response::Response;
 use crate::router::oidc_provider_name;
 use crate::server::HttpServer;

@@ -8,14 +8,12 @@ use http::{HeaderValue, StatusCode};
 use http_body_util::Full;
 use prost::Message;
 use serde_json::{Value, json};
-use sojourn_base::status::{ERROR_INFO_DOMAIN, Failure};
+use sojourn_base::status::{ERROR_INFO_DOMAIN, Failure, Reason};
 use sojourn_proto::metadata::REASON;
 use sojourn_proto::session::v1::Error;
 use tonic::Code;
 use tonic::body::Body;
 use tonic_types::pb::ErrorInfo;
-
-use crate::router::unsupported_request;
 
 pub(crate) type Response = http::Response<Body>;
 
@@ -74,6 +72,11 @@ pub(crate) fn connect_status_and_body(error: &Error) -> (StatusCode, Value) {
     (status, body)
 }
 
+/// Creates the failure for a request that this port does not serve.
+pub(crate) fn unsupported_request(message: &str) -> Failure {
+    Failure::new(Reason::UnsupportedRequest, message)
+}
+
 /// Builds an `UNSUPPORTED_REQUEST` response with a more specific status than that of its Connect code.
 pub(crate) fn unsupported(status: StatusCode, message: &str) -> Response {
     let mut response = connect_error(unsupported_request(message));
@@ -111,8 +114,6 @@ pub(crate) fn connect_code_and_status(code: Code) -> (&'static str, StatusCode) 
 
 #[cfg(test)]
 mod tests {
-    use sojourn_base::status::Reason;
-
     use super::*;
 
     #[test]

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use http::header::{ALLOW, AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use sojourn_base::security::PeerIdentity;
-use sojourn_base::status::{Failure, Reason};
+use sojourn_base::status::Failure;
 use sojourn_service::access::{AuthenticatedApiKey, Caller};
 use tonic::body::Body;
 
-use crate::connection::ConnectionState;
+use crate::connection_state::ConnectionState;
 use crate::response::{self, JSON, Response};
 use crate::server::HttpServer;
 
@@ -116,11 +116,6 @@ pub(crate) fn presented_api_key(headers: &HeaderMap) -> Option<&[u8]> {
 pub(crate) fn media_type(headers: &HeaderMap) -> String {
     let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
-}
-
-/// Creates the failure for a request that this port does not serve.
-pub(crate) fn unsupported_request(message: &str) -> Failure {
-    Failure::new(Reason::UnsupportedRequest, message)
 }
 
 fn is_grpc(headers: &HeaderMap) -> bool {

@@ -4,7 +4,7 @@ use http::{HeaderMap, HeaderName, StatusCode};
 use serde_json::json;
 use sojourn_base::status::{Failure, Reason};
 
-use crate::connection::ConnectionState;
+use crate::connection_state::ConnectionState;
 use crate::response::{self, JSON, Response};
 use crate::router::presented_api_key;
 use crate::server::HttpServer;

@@ -1,14 +1,13 @@
-//! Sets up the HTTP port, and accepts its connections.
+//! Sets up the state that the connections to the HTTP port share.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
 use rustls::ServerConfig;
-use sojourn_base::env::{Environment, Listener};
-use sojourn_base::security::{NodeTls, ServerCertificate, TlsError};
+use sojourn_base::env::Environment;
+use sojourn_base::security::{NodeTls, ServerCertificate};
 use sojourn_base::transport::{
     ClientBufferBudget, LogoutTasks, LruConnectionSlots, TransportLimits, UnauthenticatedBufferBudget,
 };
@@ -17,11 +16,10 @@ use sojourn_config::internal::Settings;
 use sojourn_grpc::{GrpcApi, HttpOperations};
 use sojourn_service::access::AccessControl;
 use sojourn_service::service::SessionRequestService;
-use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::connect::Schema;
-use crate::connection::serve_connection;
+use crate::error::HttpPortError;
 use crate::gateway::Gateway;
 use crate::oidc::{Provider, ProviderClient};
 
@@ -30,27 +28,6 @@ use crate::oidc::{Provider, ProviderClient};
 const ANONYMOUS_CONNECTIONS_MAX: usize = 1_024;
 /// How many connections beyond the limits may be finishing their requests.
 const CLOSING_CONNECTIONS_MAX: usize = 256;
-/// How long to wait after `accept` fails, for example because the process has run out of file descriptors.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
-
-/// The reason why the HTTP port cannot be set up.
-#[derive(Debug, thiserror::Error)]
-pub enum HttpPortError {
-    /// The port's own certificate is unusable.
-    #[error("http.cert_file: {0}")]
-    Certificate(#[from] TlsError),
-    /// The CAs or the proxy variables for connecting to an OpenID Connect provider are unusable.
-    #[error("http.oidc_provider {provider}: {detail}")]
-    ProviderTrust {
-        /// The provider's name.
-        provider: String,
-        /// What is wrong with them.
-        detail: String,
-    },
-    /// The protobuf descriptors that are compiled into the binary are invalid.
-    #[error("cannot load the API description: {0}")]
-    Schema(#[from] prost_reflect::DescriptorError),
-}
 
 /// The certificates that the `[http]` section refers to. Load them before the node starts, which can take
 /// long, so that a wrong setting is reported immediately.
@@ -122,7 +99,7 @@ pub struct HttpServer {
     pub(crate) provider_logouts: LogoutTasks,
     pub(crate) authenticated_slots: Arc<LruConnectionSlots>,
     pub(crate) closing_slots: Arc<LruConnectionSlots>,
-    anonymous_slots: Arc<LruConnectionSlots>,
+    pub(crate) anonymous_slots: Arc<LruConnectionSlots>,
     pub(crate) env: Environment,
     uses_tls: bool,
     own_certificate: Option<Arc<ServerCertificate>>,
@@ -135,12 +112,15 @@ impl HttpServer {
     /// # Errors
     /// Fails only if the binary was built with invalid protobuf descriptors.
     #[doc(hidden)]
-    pub fn from_inputs(mut parts: HttpServerInputs<'_>) -> Result<Self, HttpPortError> {
+    pub fn from_inputs(parts: HttpServerInputs<'_>) -> Result<Self, HttpPortError> {
         let config = &parts.config.http;
         let schema = Schema::load()?;
         let operations = Arc::new(parts.grpc_api.http_operations());
-        let providers = std::mem::take(&mut parts.files.providers).into_iter().map(|client| {
-            (client.config.name.clone(), Arc::new(Provider::new(client, operations.clone(), &parts)))
+        let statuses = parts.grpc_api.request_service().oidc_providers();
+        let providers = parts.files.providers.into_iter().map(|client| {
+            let name = client.config.name.clone();
+            let provider = Provider::new(client, statuses, &operations, &parts.access_control, &parts.env);
+            (name, Arc::new(provider))
         });
         let providers = providers.collect();
         Ok(Self {
@@ -174,29 +154,6 @@ impl HttpServer {
             own_certificate: parts.files.certificate,
             node_tls: parts.node_tls,
         })
-    }
-
-    /// Accepts connections until `stopping` is canceled. Open connections then finish their requests and close.
-    pub async fn serve(self, mut listener: Box<dyn Listener>, stopping: CancellationToken) {
-        let server = Arc::new(self);
-        for provider in server.providers.values() {
-            let run = Box::pin(provider.clone().run(stopping.clone()));
-            server.env.spawn.spawn_worker("http.oidc_keys", stopping.clone(), run);
-        }
-        while let Some(accepted) = stopping.run_until_cancelled(listener.accept()).await {
-            match accepted {
-                Ok((stream, addresses)) => {
-                    let slot = server.anonymous_slots.acquire().await;
-                    let from = addresses.peer_address;
-                    let connection = serve_connection(server.clone(), stream, from, slot, stopping.clone());
-                    server.env.spawn.spawn("http.api_connection", Box::pin(connection));
-                }
-                Err(error) => {
-                    sojourn_base::warn!(%error, "cannot accept a connection on the HTTP port");
-                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
-                }
-            }
-        }
     }
 
     /// Returns the TLS configuration for a new connection, or `None` if the port does not use TLS.

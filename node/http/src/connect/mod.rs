@@ -29,9 +29,9 @@ use tonic_types::StatusExt;
 use self::codec::Codec;
 use self::json_error::invalid_body;
 pub(crate) use self::schema::Schema;
-use crate::connection::ConnectionState;
-use crate::response::{self, Response};
-use crate::router::{Client, media_type, presented_api_key, unsupported_request};
+use crate::connection_state::ConnectionState;
+use crate::response::{self, Response, unsupported_request};
+use crate::router::{Client, media_type, presented_api_key};
 use crate::server::HttpServer;
 
 /// The response header that allows a client to mark the attempts of an update in their idempotency keys.

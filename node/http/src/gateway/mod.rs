@@ -3,6 +3,7 @@
 
 mod cookie;
 mod credential;
+mod entry;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -10,15 +11,14 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::json;
-use sojourn_base::rate_limiter::RateLimiter;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_config::internal::GatewaySettings;
 use sojourn_grpc::AdmittedSession;
 use sojourn_service::internal::admission::Lane;
 use sojourn_service::service::RequestPermit;
 
 use self::cookie::SessionCookies;
-use crate::connection::ConnectionState;
+pub(crate) use self::entry::Gateway;
+use crate::connection_state::ConnectionState;
 use crate::response::{self, Response};
 use crate::router::API_KEY_HEADER;
 use crate::server::HttpServer;
@@ -26,18 +26,6 @@ use crate::server::HttpServer;
 /// The characters that are escaped in a user name or role, in addition to non-ASCII ones. Commas separate roles,
 /// and proxies trim spaces, which would turn one user's name into another's.
 const ESCAPED_IN_HEADERS: &AsciiSet = &CONTROLS.add(b'%').add(b',').add(b' ');
-
-/// One `[[http.gateway]]` entry.
-pub(crate) struct Gateway {
-    config: GatewaySettings,
-    failure_log_limiter: RateLimiter,
-}
-
-impl Gateway {
-    pub(crate) fn new(config: &GatewaySettings) -> Self {
-        Self { config: config.clone(), failure_log_limiter: RateLimiter::default() }
-    }
-}
 
 impl HttpServer {
     pub(crate) async fn handle_gateway_check(

@@ -11,7 +11,7 @@ use sojourn_outbound::internal::ProxyRules;
 
 use super::fetch::{FetchError, Fetcher};
 use super::logout_token::is_public_signing_key;
-use crate::server::HttpPortError;
+use crate::error::HttpPortError;
 
 /// The maximum number of keys, each of which a token without a key ID is checked against.
 const KEYS_MAX: usize = 64;

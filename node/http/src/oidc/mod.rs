@@ -18,7 +18,7 @@ use tonic::body::Body;
 pub(crate) use self::client::ProviderClient;
 use self::logout_token::invalid_token;
 pub(crate) use self::provider::Provider;
-use crate::connection::ConnectionState;
+use crate::connection_state::ConnectionState;
 use crate::response::{self, Response};
 use crate::router::media_type;
 use crate::server::HttpServer;

@@ -10,7 +10,7 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_grpc::HttpOperations;
 use sojourn_service::access::AccessControl;
 use sojourn_service::coordinator::LogoutToken;
-use sojourn_service::service::tokens::ProviderCheck;
+use sojourn_service::service::tokens::{ProviderCheck, ProviderStatuses};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
@@ -19,7 +19,6 @@ use super::keys::ProviderKeys;
 use super::limits::HostLimits;
 use super::logout_token::{UnverifiedToken, invalid_token};
 use super::reporter::Reporter;
-use crate::server::HttpServerInputs;
 
 /// How long the response waits for a pending token's outcome.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -51,20 +50,21 @@ struct Logout {
 impl Provider {
     pub(crate) fn new(
         client: ProviderClient,
-        operations: Arc<HttpOperations>,
-        parts: &HttpServerInputs<'_>,
+        statuses: &Arc<ProviderStatuses>,
+        operations: &Arc<HttpOperations>,
+        access_control: &Arc<AccessControl>,
+        env: &Environment,
     ) -> Self {
-        let statuses = parts.grpc_api.request_service().oidc_providers().clone();
-        let reporter = Reporter::new(client.config.name.clone(), statuses, parts.env.clock.clone());
+        let reporter = Reporter::new(client.config.name.clone(), statuses.clone(), env.clock.clone());
         reporter.set_problem(ProviderCheck::Settings, client.find_stray_space());
         Self {
             client,
             keys: ProviderKeys::default(),
             limits: Mutex::default(),
             reporter,
-            operations,
-            access_control: parts.access_control.clone(),
-            env: parts.env.clone(),
+            operations: operations.clone(),
+            access_control: access_control.clone(),
+            env: env.clone(),
             stopped: CancellationToken::new(),
         }
     }
