@@ -5,17 +5,15 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use serde::{Deserialize, Serialize};
-use sojourn_base::status::Failure;
 use sojourn_proto::cluster::v1 as cluster;
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
 use sojourn_proto::feed::v1 as feed;
 use sojourn_proto::feed::v1::explain_service_client::ExplainServiceClient;
 use sojourn_service::access::Role;
 use tonic::service::Routes;
-use tonic::{Code, Status};
 
 use super::SharedConsole;
-use super::login::ConsoleError;
+use super::error::{ConsoleError, to_console_error};
 use super::operator::OperatorRequest;
 
 #[derive(Deserialize)]
@@ -201,24 +199,6 @@ pub(super) async fn set_log_filter(
         .map_err(to_console_error)?
         .into_inner();
     Ok(Json(LogFilterBody { log_filter: response.log_filter }))
-}
-
-impl From<Failure> for ConsoleError {
-    fn from(failure: Failure) -> Self {
-        to_console_error(failure.into_status())
-    }
-}
-
-pub(super) fn to_console_error(status: Status) -> ConsoleError {
-    let code = match status.code() {
-        Code::InvalidArgument => StatusCode::BAD_REQUEST,
-        Code::PermissionDenied => StatusCode::FORBIDDEN,
-        Code::NotFound => StatusCode::NOT_FOUND,
-        Code::FailedPrecondition | Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
-        Code::Internal => StatusCode::INTERNAL_SERVER_ERROR,
-        _ => StatusCode::SERVICE_UNAVAILABLE,
-    };
-    ConsoleError::new(code, status.message())
 }
 
 impl NodeChangeAction {

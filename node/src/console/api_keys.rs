@@ -11,7 +11,7 @@ use sojourn_service::access::Role;
 
 use super::SharedConsole;
 use super::actions::humanize_enum_name;
-use super::login::ConsoleError;
+use super::error::ConsoleError;
 use super::operator::OperatorRequest;
 
 /// An API key, as JSON for the console. Times are in milliseconds since the Unix epoch, or 0 if there is none.

@@ -8,7 +8,7 @@ use sojourn_proto::directory::v1 as directory;
 
 use super::SharedConsole;
 use super::actions::humanize_enum_name;
-use super::login::ConsoleError;
+use super::error::ConsoleError;
 use super::operator::OperatorRequest;
 use super::support::{UserParams, respond};
 

@@ -18,7 +18,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures::FutureExt;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use sojourn_base::env::{Environment, Rng};
 use sojourn_base::security::PasswordStore;
 use sojourn_service::access::{AccessControl, LoginThrottleKey};
@@ -26,6 +26,7 @@ use sojourn_service::internal::{Operator, OperatorProfile};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::SharedConsole;
+use super::error::{ConsoleError, login_required_error, node_starting_error};
 
 const LOGIN_COOKIE_NAME: &str = "sojourn_console";
 
@@ -36,27 +37,6 @@ const LOGIN_IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const CONCURRENT_LOGINS_MAX: usize = 64;
 /// The same for one client's API keys, so that one client cannot log all other operators out.
 const LOGINS_PER_CLIENT_MAX: usize = 8;
-
-/// An HTTP error response, with a message that the console displays.
-#[derive(Debug, Serialize)]
-pub(super) struct ConsoleError {
-    #[serde(skip)]
-    pub(super) status: StatusCode,
-    /// The message to show to the operator.
-    pub(super) error: String,
-}
-
-impl ConsoleError {
-    pub(super) fn new(status: StatusCode, error: impl Into<String>) -> Self {
-        Self { status, error: error.into() }
-    }
-}
-
-impl IntoResponse for ConsoleError {
-    fn into_response(self) -> Response {
-        (self.status, Json(self)).into_response()
-    }
-}
 
 /// The hash of a login cookie. The cookie itself is never stored.
 type CookieHash = [u8; 32];
@@ -195,10 +175,6 @@ impl LoginRegistry {
     }
 }
 
-pub(super) fn login_required_error() -> ConsoleError {
-    ConsoleError::new(StatusCode::UNAUTHORIZED, "log in first")
-}
-
 pub(super) fn is_forwarded_https(headers: &HeaderMap) -> bool {
     headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https")
 }
@@ -239,10 +215,6 @@ pub(super) async fn describe_operator(
 ) -> Json<Option<OperatorProfile>> {
     let operator = console.get().and_then(|console| console.login_registry.find_operator(&headers));
     Json(operator.as_ref().map(Operator::profile))
-}
-
-pub(super) fn node_starting_error() -> ConsoleError {
-    ConsoleError::new(StatusCode::SERVICE_UNAVAILABLE, "the node is starting")
 }
 
 fn hash_cookie(cookie: &str) -> CookieHash {

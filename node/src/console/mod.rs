@@ -7,6 +7,7 @@
 mod actions;
 mod api_keys;
 mod erasure;
+mod error;
 mod hosts;
 mod login;
 mod operator;

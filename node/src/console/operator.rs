@@ -9,8 +9,7 @@ use sojourn_service::internal::support::SupportService;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
-use super::actions::to_console_error;
-use super::login::{ConsoleError, login_required_error, node_starting_error};
+use super::error::{ConsoleError, login_required_error, node_starting_error, to_console_error};
 use super::{Console, SharedConsole};
 
 /// The timeout for the gRPC request that the console sends to carry out an operator's action.

@@ -12,7 +12,7 @@ use sojourn_base::telemetry::LogEvent;
 use sojourn_base::transport::ConnectionSlot;
 use sojourn_service::access::Role;
 
-use super::login::{ConsoleError, login_required_error, node_starting_error};
+use super::error::{ConsoleError, login_required_error, node_starting_error};
 use super::{Console, SharedConsole};
 
 /// How often the console page receives a server-sent event with the current cluster state.

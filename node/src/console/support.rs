@@ -9,7 +9,7 @@ use sojourn_service::coordinator::PrincipalName;
 use sojourn_service::internal::support::{LogoutProgress, SessionPage, UserMatches};
 
 use super::SharedConsole;
-use super::login::ConsoleError;
+use super::error::ConsoleError;
 use super::operator::OperatorRequest;
 
 #[derive(Deserialize)]
