@@ -8,6 +8,9 @@ use sojourn_model::session::{Key, Partition, ReplicaId};
 
 use crate::in_sync::InSyncSet;
 
+/// The largest intent, in bytes of log entries. A transaction's commands and the records that it reads are smaller.
+pub const INTENT_BYTES_MAX: usize = 512 << 20;
+
 /// The finished log entries of one transaction. Merging them is idempotent, so any replica can apply them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Intent {

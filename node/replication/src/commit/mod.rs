@@ -30,7 +30,7 @@ use std::sync::Arc;
 use sojourn_model::session::{Partition, ReplicaId};
 
 pub(crate) use self::messages::{Body, Decision, Holdings, Message};
-pub use self::messages::{Intent, StagedWrite};
+pub use self::messages::{INTENT_BYTES_MAX, Intent, StagedWrite};
 use self::steps::Progress;
 use crate::in_sync::{InSyncSet, Nodes, Standing};
 

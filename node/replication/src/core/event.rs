@@ -1,12 +1,13 @@
 //! The replication core's inputs (events), outputs (effects) and peer-to-peer messages.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sojourn_model::session::{Dot, Origin, Partition, ReplicaId};
+use sojourn_model::session::{Dot, Origin, Partition, ReplicaId, RetiredOrigins};
 use sojourn_storage::engine::{ClockSkewCheckResult, DiskHighWaterMark, LogEntry, LogGap, LogPage, LogRange};
 
-use super::{LeaseGrant, LeaseRequest, PartitionDigests, RetiredOriginsByPartition, Topology};
+use super::{LeaseGrant, LeaseRequest, Topology};
 use crate::vectors::PartitionVectors;
 
 /// An input to the replication core.
@@ -205,6 +206,13 @@ pub enum PeerControlMessage {
     /// log now ends earlier, its disk was restored from an old snapshot.
     DiskPositionBeforeRestart(DiskHighWaterMark),
 }
+
+/// A hash of all records in each partition, by partition.
+pub(crate) type PartitionDigests = BTreeMap<Partition, u128>;
+
+/// The old node incarnations (origins) that each partition's version vector omits, because their writes have
+/// reached every replica.
+pub type RetiredOriginsByPartition = BTreeMap<Partition, RetiredOrigins>;
 
 /// Hashes that let two nodes check cheaply whether their shared partitions are identical.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

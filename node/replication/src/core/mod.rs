@@ -56,10 +56,10 @@ use std::time::Duration;
 
 pub use clock::WallClockSanityLimits;
 pub use connectivity::RegionConnectivity;
-pub(crate) use digests::PartitionDigests;
+pub(crate) use event::PartitionDigests;
 pub use event::{
     Effect, Event, Heartbeat, LocalLinkCloseReason, PeerControlMessage, RecordComparisonOutcome,
-    SharedPartitionHashes, WriteConfirmation,
+    RetiredOriginsByPartition, SharedPartitionHashes, WriteConfirmation,
 };
 pub use handover::HandoverProgress;
 pub use peer_status::PeerState;
@@ -67,7 +67,6 @@ pub use readiness::peer_wait::{AwaitedPeers, PeerWaitReason};
 pub(crate) use readiness::peer_wait::{PeerWait, PeerWaitStatus};
 pub use region_sync::WriteAckStatus;
 pub(crate) use region_sync::{CoreInput, DriverWaits, RegionMessage};
-pub use retire::RetiredOriginsByPartition;
 pub use topology::Topology;
 
 #[doc(hidden)]

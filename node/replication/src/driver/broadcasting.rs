@@ -2,19 +2,16 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::replication::v1 as pb;
 use tokio::sync::broadcast;
 use tonic::Code;
 
-use super::redis_peers::Receipt;
+use super::redis_peers::{REQUEST_TIMEOUT, Receipt};
 use super::{Replication, ReplicationContext};
 use crate::broadcast::{ChannelKind, PeerQueue, PubSubBroadcast, QueuedBroadcast};
 
-/// Timeout for one request to a peer. Requests to a peer are sent one at a time, which keeps the messages in order.
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// A node of an earlier release drops messages if it receives thousands in one request.
 const MESSAGES_PER_LEGACY_REQUEST_MAX: usize = 256;
 

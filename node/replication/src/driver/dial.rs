@@ -10,7 +10,7 @@ use sojourn_base::env::Rng;
 use sojourn_base::security::PeerIdentity;
 use sojourn_base::transport::ExpectedPeerIdentity;
 use sojourn_membership::{Node, NodeState};
-use sojourn_model::session::{Origin, ReplicaId};
+use sojourn_model::session::ReplicaId;
 use sojourn_proto::replication::v1::replication_service_client::ReplicationServiceClient;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -22,28 +22,6 @@ use crate::core::{Event, NEIGHBOR_TIMEOUT, Topology};
 
 /// How long a link to another region must stay open for the reconnect backoff to be reset.
 const LINK_UPTIME_TO_RESET_BACKOFF: Duration = Duration::from_secs(10);
-
-/// The peer that a link connects to, and the node that dialed it. These two values decide which link is kept
-/// when there are two to the same peer.
-#[derive(Clone, Copy, Debug)]
-pub struct LinkIdentity {
-    /// The peer's replica ID and incarnation (a number that increases with each restart).
-    pub peer: Origin,
-    /// The node that dialed the link: either this node or the peer.
-    pub dialer: ReplicaId,
-}
-
-impl LinkIdentity {
-    /// Returns whether this new connection should replace `open`, the existing connection to the same peer.
-    ///
-    /// It does if the peer has restarted since `open` was established. Otherwise, the connection dialed by
-    /// the node with the lower replica ID wins, so that two nodes that dial concurrently keep the same one.
-    /// If the winner is dead, missed heartbeats close it, and the other node dials again.
-    #[must_use]
-    pub fn should_replace_open_link(self, open: Self) -> bool {
-        self.peer != open.peer || self.dialer <= open.dialer
-    }
-}
 
 impl ReplicationContext {
     /// Watches the membership. Passes each change to the core, and spawns the tasks of each new peer.

@@ -9,7 +9,7 @@ use sojourn_proto::replication::v1::InSyncReport;
 use sojourn_storage::engine::Engine;
 
 use super::ReplicationContext;
-use super::region_wire::{decode_backlogs, encode_backlogs};
+use super::wire::region::{decode_backlogs, encode_backlogs};
 use crate::core::CoreInput;
 use crate::in_sync::Input;
 

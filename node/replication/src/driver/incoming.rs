@@ -22,11 +22,11 @@ use tonic::Streaming;
 use tracing::Span;
 
 use super::ReplicationContext;
-use super::commits::wire::PartialMessage;
 use super::link::LinkCloseReason;
 use super::outgoing::AckUrgency;
 use super::shedding::{PAUSE_AFTER_SHED_PART, may_end_sessions};
 use super::unapplied::{Turn, UnappliedEntries, fragment_bytes};
+use super::wire::commit::PartialMessage;
 use super::wire::{self, InboundFrame};
 use crate::batch::{BatchCodecParams, BatchLimits, DecodedBatch, LogBatchDecoder};
 use crate::core::{CoreInput, Event, RegionMessage};

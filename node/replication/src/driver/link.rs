@@ -14,13 +14,35 @@ use tonic::{Status, Streaming};
 
 use super::hello::{PeerDescription, build_hello_frame_with_url};
 use super::outgoing::{LinkWriter, PeerSendQueueItem, outgoing_frames};
-use super::{LinkIdentity, OpenLink, ReplicationContext, wire};
+use super::{OpenLink, ReplicationContext, wire};
 use crate::batch::{self, BatchCodecParams};
 use crate::core::Event;
 
 /// The maximum number of messages in a link's send queue. The link is closed if the queue overflows. Flow
 /// control already limits the log entries, so in practice this limits only control messages.
 const SEND_QUEUE_MESSAGES_MAX: usize = 65_536;
+
+/// The peer that a link connects to, and the node that dialed it. These two values decide which link is kept
+/// when there are two to the same peer.
+#[derive(Clone, Copy, Debug)]
+pub struct LinkIdentity {
+    /// The peer's replica ID and incarnation (a number that increases with each restart).
+    pub peer: Origin,
+    /// The node that dialed the link: either this node or the peer.
+    pub dialer: ReplicaId,
+}
+
+impl LinkIdentity {
+    /// Returns whether this new connection should replace `open`, the existing connection to the same peer.
+    ///
+    /// It does if the peer has restarted since `open` was established. Otherwise, the connection dialed by
+    /// the node with the lower replica ID wins, so that two nodes that dial concurrently keep the same one.
+    /// If the winner is dead, missed heartbeats close it, and the other node dials again.
+    #[must_use]
+    pub fn should_replace_open_link(self, open: Self) -> bool {
+        self.peer != open.peer || self.dialer <= open.dialer
+    }
+}
 
 /// The reason why a replication link was closed.
 #[derive(Debug, thiserror::Error)]

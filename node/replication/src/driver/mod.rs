@@ -25,7 +25,6 @@ mod probe;
 mod push;
 pub(crate) mod redis_peers;
 mod region_access;
-mod region_wire;
 pub(crate) mod request_stream;
 mod resource_usage;
 mod send_queue;
@@ -55,11 +54,11 @@ use sojourn_storage::engine::Engine;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-pub use dial::LinkIdentity;
 pub use hello::{
     PROTOCOL_VERSION, PeerRejection, authenticate_calling_node, build_caller_identity, build_hello_frame,
     check_hello,
 };
+pub use link::LinkIdentity;
 pub use sent_bytes::SentBytes;
 pub use service::ReplicationServer;
 pub use sync_report::repair_incomplete_records_in_partition;

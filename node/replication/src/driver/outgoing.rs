@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::sent_bytes::SentBytes;
-use super::{commits, region_wire, wire};
+use super::wire;
 use crate::core::{PeerControlMessage, RegionMessage};
 use crate::{batch, commit};
 
@@ -113,7 +113,7 @@ impl OutgoingFrameStreamState {
         };
         Some(match outgoing {
             PeerSendQueueItem::Message(message) => wire::encode_message(message),
-            PeerSendQueueItem::Region(message) => region_wire::encode(message),
+            PeerSendQueueItem::Region(message) => wire::encode_region_message(message),
             PeerSendQueueItem::Frame(kind) => wire::frame_without_traces(kind),
             PeerSendQueueItem::Commit(message) => self.build_commit_frame(&message)?,
             PeerSendQueueItem::Entries { entries, peer_should_relay_to_its_region, urgency } => {
@@ -123,7 +123,7 @@ impl OutgoingFrameStreamState {
     }
 
     fn build_commit_frame(&mut self, message: &commit::Message) -> Option<pb::Frame> {
-        let message = commits::wire::encode(message);
+        let message = wire::commit::encode(message);
         if message.encoded_len() <= COMMIT_PART_BYTES {
             return Some(wire::frame_without_traces(Kind::Commit(message)));
         }

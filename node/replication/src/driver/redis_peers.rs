@@ -14,12 +14,13 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use super::broadcasting::REQUEST_TIMEOUT;
 use super::service::peer_identity;
 use super::{Replication, ReplicationContext};
 use crate::broadcast::{ChannelKind, PubSubBroadcast};
 use crate::neighbor_update::NeighborUpdate;
 
+/// Timeout for one request to a peer. Requests to a peer are sent one at a time, which keeps the messages in order.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a pub/sub command waits for a neighbor. The region normally evicts a faulty one sooner.
 pub const NEIGHBOR_WAIT_MAX: Duration = Duration::from_millis(1_500);
 

@@ -22,12 +22,10 @@ use sojourn_proto::replication::v1::DigestSample;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
-    EventContext, LocalStorageView, PeerControlMessage, RegionMessage, ReplicationCore, SharedPartitionHashes,
+    EventContext, LocalStorageView, PartitionDigests, PeerControlMessage, RegionMessage, ReplicationCore,
+    SharedPartitionHashes,
 };
 use crate::vectors;
-
-/// A hash of all records in each partition, by partition.
-pub(crate) type PartitionDigests = BTreeMap<Partition, u128>;
 
 /// How long a partition's content may differ from a peer's copy before it is repaired, as a multiple of the
 /// `gossip_stall_ms` setting. Until then, writes that are still in flight may resolve the difference.

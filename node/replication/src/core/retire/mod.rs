@@ -18,21 +18,19 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use sojourn_model::session::{Origin, Partition, ReplicaId, RetiredOrigins};
 
-use super::{Effect, EventContext, LocalStorageView, PeerControlMessage, ReplicationCore};
+use super::{
+    Effect, EventContext, LocalStorageView, PeerControlMessage, ReplicationCore, RetiredOriginsByPartition,
+};
 use crate::vectors::PartitionVectors;
 
 /// The interval between votes on pruning version vectors, as a multiple of the `gossip_stall_ms` setting.
 /// Each node restart adds an entry to the vectors, and pruning removes the obsolete ones.
 const PRUNING_VOTE_INTERVAL_MULTIPLIER: u32 = 5;
-
-/// The old node incarnations (origins) that each partition's version vector omits, because their writes have
-/// reached every replica.
-pub type RetiredOriginsByPartition = BTreeMap<Partition, RetiredOrigins>;
 
 #[derive(Default)]
 pub(super) struct OriginRetirementVotingRound {

@@ -7,8 +7,9 @@ use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::frame::Kind;
 
 use super::pending::{Finished, PendingCommands};
-use super::{CommandAccess, CommandCallback, CommandFrame, CommandOutcome, ReceivedCommands};
+use super::{CommandAccess, CommandCallback, CommandOutcome, ReceivedCommands};
 use crate::driver::outgoing::PeerSendQueueItem;
+use crate::driver::wire::CommandFrame;
 use crate::driver::{Replication, ReplicationContext};
 use crate::region::PartitionOwnershipView;
 

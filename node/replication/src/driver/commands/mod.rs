@@ -84,15 +84,6 @@ pub enum CommandOutcome {
 /// Receives a command's outcome, on a task that must not be blocked.
 pub type CommandCallback = Box<dyn FnOnce(CommandOutcome) + Send>;
 
-/// The frames that are handled on arrival. A `ReceiptRequest` waits for the entries before it.
-#[derive(Debug, PartialEq)]
-pub(super) enum CommandFrame {
-    Commands(pb::RedisCommands),
-    Replies(pb::RedisReplies),
-    Receipt(pb::Receipt),
-    Verdict(pb::Verdict),
-}
-
 struct ReceivedCommands {
     forwarder: ReplicaId,
     link_id: u64,

@@ -18,8 +18,8 @@ use sojourn_model::session::Key;
 use sojourn_proto::replication::v1 as pb;
 use sojourn_storage::engine::{Engine, EngineError};
 
-use super::wire::{decode_intent, decode_set, encode_intent, encode_set};
 use crate::commit::{Decision, Intent, JournalEntry, SavedState};
+use crate::driver::wire::commit::{decode_intent, decode_set, encode_intent, encode_set};
 use crate::in_sync::InSyncSet;
 
 const SETTLED_ID: Key = Key([0; 16]);

@@ -4,7 +4,6 @@ mod journal;
 mod publish;
 mod staged_keys;
 mod watch;
-pub(super) mod wire;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
@@ -18,7 +17,6 @@ use tokio_util::sync::CancellationToken;
 use self::journal::Journal;
 pub use self::staged_keys::StagedKeys;
 pub use self::watch::{CommitKeys, CommitWatch};
-pub use self::wire::INTENT_BYTES_MAX;
 use super::outgoing::PeerSendQueueItem;
 use super::{Replication, ReplicationContext, ReplicationDriverState};
 use crate::commit::{CommitMachine, Effect, Input, Intent, Message, SyncPoint};

@@ -8,13 +8,9 @@ use sojourn_model::session::{Key, Partition};
 use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::commit_message::Body as Kind;
 
-use crate::commit::{Body, Decision, Holdings, Intent, Message, StagedWrite};
-use crate::driver::region_wire::{decode_id, decode_nodes};
-use crate::driver::wire::{FrameError, decode_partition};
+use super::ids::{FrameError, decode_id, decode_nodes, decode_partition};
+use crate::commit::{Body, Decision, Holdings, INTENT_BYTES_MAX, Intent, Message, StagedWrite};
 use crate::in_sync::InSyncSet;
-
-/// The largest intent, in bytes of log entries. A transaction's commands and the records that it reads are smaller.
-pub const INTENT_BYTES_MAX: usize = 512 << 20;
 
 pub(in crate::driver) fn encode(Message { set, body }: &Message) -> pb::CommitMessage {
     let body = match body {
@@ -67,16 +63,16 @@ pub(in crate::driver) fn decode(message: pb::CommitMessage) -> Result<Message, F
     Ok(Message { set: decode_set(message.set.ok_or(FrameError)?)?, body })
 }
 
-pub(super) fn encode_set(set: &InSyncSet) -> pb::InSyncSet {
+pub(in crate::driver) fn encode_set(set: &InSyncSet) -> pb::InSyncSet {
     let members = set.members.iter().map(|id| id.0.into()).collect();
     pb::InSyncSet { number: set.number, members, is_forced: set.is_forced }
 }
 
-pub(super) fn decode_set(set: pb::InSyncSet) -> Result<InSyncSet, FrameError> {
+pub(in crate::driver) fn decode_set(set: pb::InSyncSet) -> Result<InSyncSet, FrameError> {
     Ok(InSyncSet { number: set.number, members: decode_nodes(set.members)?, is_forced: set.is_forced })
 }
 
-pub(super) fn encode_intent(intent: &Intent) -> pb::Intent {
+pub(in crate::driver) fn encode_intent(intent: &Intent) -> pb::Intent {
     let encode_key = |key: &Key| Bytes::copy_from_slice(&key.0);
     let encode_write = |write: &StagedWrite| pb::StagedWrite {
         key: encode_key(&write.key),
@@ -93,7 +89,7 @@ pub(super) fn encode_intent(intent: &Intent) -> pb::Intent {
     }
 }
 
-pub(super) fn decode_intent(intent: pb::Intent) -> Result<Arc<Intent>, FrameError> {
+pub(in crate::driver) fn decode_intent(intent: pb::Intent) -> Result<Arc<Intent>, FrameError> {
     let decode_key = |key: &Bytes| key.as_ref().try_into().map(Key).map_err(|_| FrameError);
     let decode_write = |write: pb::StagedWrite| {
         let partition: Partition = decode_partition(write.partition.into())?;

@@ -1,5 +1,9 @@
 //! Converts between the replication core's messages and protobuf frames.
 
+pub(super) mod commit;
+mod ids;
+pub(super) mod region;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,18 +13,13 @@ use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::frame::Kind;
 use sojourn_storage::engine::{DiskHighWaterMark, LogEntry, LogGap};
 
-use super::commands::CommandFrame;
-use super::{commits, region_wire};
+pub(super) use self::ids::FrameError;
+use self::ids::{decode_partition, decode_partitions};
 use crate::core::{
     Heartbeat, LeaseGrant, LeaseRequest, PartitionDigests, PeerControlMessage, RegionMessage,
     RetiredOriginsByPartition, SharedPartitionHashes, WriteConfirmation,
 };
-use crate::{commit, vectors};
-
-/// The error for a received frame that is malformed or has an unknown type.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the frame is malformed or has an unknown type")]
-pub(super) struct FrameError;
+use crate::{in_sync, vectors};
 
 /// The content of a frame received after the handshake.
 #[derive(Debug, PartialEq)]
@@ -29,11 +28,20 @@ pub(super) enum InboundFrame {
     UnhurriedBatch(Bytes),
     ReceiptRequest(pb::ReceiptRequest),
     Command(CommandFrame),
-    Commit(commit::Message),
+    Commit(crate::commit::Message),
     CommitPart(pb::CommitPart),
     ResourceUsage(pb::ResourceUsage),
     ControlMessage(PeerControlMessage),
     Region(RegionMessage),
+}
+
+/// The frames that are handled on arrival. A `ReceiptRequest` waits for the entries before it.
+#[derive(Debug, PartialEq)]
+pub(super) enum CommandFrame {
+    Commands(pb::RedisCommands),
+    Replies(pb::RedisReplies),
+    Receipt(pb::Receipt),
+    Verdict(pb::Verdict),
 }
 
 pub(super) fn frame_without_traces(kind: Kind) -> pb::Frame {
@@ -152,6 +160,25 @@ pub(super) fn encode_message(message: PeerControlMessage) -> pb::Frame {
     })
 }
 
+pub(super) fn encode_region_message(message: RegionMessage) -> pb::Frame {
+    frame_without_traces(match message {
+        RegionMessage::InSync(in_sync::Message::Request(request)) => {
+            return encode_message(PeerControlMessage::LeaseRequest(request));
+        }
+        RegionMessage::InSync(in_sync::Message::Grant(grant)) => {
+            return encode_message(PeerControlMessage::LeaseGrant(grant));
+        }
+        RegionMessage::InSync(in_sync::Message::Report(report)) => {
+            Kind::InSyncReport(region::encode_report(report))
+        }
+        RegionMessage::DigestSamples(samples) => Kind::DigestSamples(pb::DigestSamples { samples }),
+        RegionMessage::HeartbeatRequest => Kind::HeartbeatRequest(pb::HeartbeatRequest {}),
+        RegionMessage::Evictions(nodes) => {
+            Kind::Evictions(pb::Evictions { replica_ids: region::encode_nodes(nodes) })
+        }
+    })
+}
+
 pub(super) fn decode_frame(frame: pb::Frame) -> Result<InboundFrame, FrameError> {
     let message = match frame.kind.ok_or(FrameError)? {
         // `Hello` is valid only as the first frame, which the handshake has already consumed.
@@ -162,16 +189,16 @@ pub(super) fn decode_frame(frame: pb::Frame) -> Result<InboundFrame, FrameError>
         Kind::RedisReplies(replies) => return Ok(InboundFrame::Command(CommandFrame::Replies(replies))),
         Kind::Receipt(receipt) => return Ok(InboundFrame::Command(CommandFrame::Receipt(receipt))),
         Kind::Verdict(verdict) => return Ok(InboundFrame::Command(CommandFrame::Verdict(verdict))),
-        Kind::Commit(message) => return commits::wire::decode(message).map(InboundFrame::Commit),
+        Kind::Commit(message) => return commit::decode(message).map(InboundFrame::Commit),
         Kind::CommitPart(part) => return Ok(InboundFrame::CommitPart(part)),
-        Kind::InSyncReport(report) => return region_wire::decode_report(report).map(InboundFrame::Region),
+        Kind::InSyncReport(report) => return region::decode_report(report).map(InboundFrame::Region),
         Kind::ResourceUsage(usage) => return Ok(InboundFrame::ResourceUsage(usage)),
         Kind::HeartbeatRequest(_) => return Ok(InboundFrame::Region(RegionMessage::HeartbeatRequest)),
         Kind::DigestSamples(message) => {
             return Ok(InboundFrame::Region(RegionMessage::DigestSamples(message.samples)));
         }
         Kind::Evictions(evictions) => {
-            return region_wire::decode_evictions(evictions).map(InboundFrame::Region);
+            return region::decode_evictions(evictions).map(InboundFrame::Region);
         }
         Kind::Batch(bytes) => return Ok(InboundFrame::LogEntryBatch(bytes)),
         Kind::BatchAck(pb::BatchAck { entries }) => PeerControlMessage::BatchAck { entries },
@@ -334,14 +361,6 @@ fn decode_log_gaps(gaps: Vec<pb::Gap>) -> Result<Vec<LogGap>, FrameError> {
         if 0 < first && first <= last { Ok(gap) } else { Err(FrameError) }
     };
     gaps.into_iter().map(decode).collect()
-}
-
-fn decode_partitions(numbers: Vec<u32>) -> Result<Vec<Partition>, FrameError> {
-    numbers.into_iter().map(|number| decode_partition(number.into())).collect()
-}
-
-pub(super) fn decode_partition(number: u64) -> Result<Partition, FrameError> {
-    u16::try_from(number).map(Partition).map_err(|_| FrameError)
 }
 
 #[cfg(test)]
