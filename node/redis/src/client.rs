@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -27,9 +28,8 @@ use super::commands::Command;
 use super::discards::WriteAfterLogoutReporter;
 use super::error::{CommandResult, LOADING_ERROR, fail_with_reply};
 use super::events::KeyEventNotifier;
-use super::failover::AnnouncementSchedule;
+use super::failover::{AnnouncementSchedule, SentinelDirectory};
 use super::keyspace::{CommitEffects, RecentlyReadKeys, Shards, Transaction, WritePlanner};
-use super::neighbors::NeighborState;
 use super::protocol::{CommandLimits, Reply};
 use super::rules::CurrentRules;
 use super::script::{ScriptCache, ScriptConcurrencyLimiter};
@@ -38,8 +38,6 @@ use super::stats::ServerInfoStats;
 use super::unfinished_logouts::UnfinishedLogouts;
 use super::usage::{UsageGathering, WriteSampler};
 
-/// The number of logical databases. `SELECT` numbers them from 0.
-pub(super) const DATABASE_COUNT: u32 = 16;
 /// The number of bytes that each connection may buffer before the node-wide limit on client buffers applies.
 /// This is enough for a typical pipeline of session commands.
 const BUFFER_BYTES_EXEMPT_FROM_BUDGET: usize = 128 << 10;
@@ -72,7 +70,11 @@ pub(super) struct SharedServerState {
     /// Whether the node is closing its connections, or is about to.
     pub(super) is_moving_clients: AtomicBool,
     pub(super) announcements: Mutex<AnnouncementSchedule>,
-    pub(super) neighbors: NeighborState,
+    pub(super) sentinels: Mutex<SentinelDirectory>,
+    /// Detects when the neighbors must start or stop listing this node.
+    pub(super) could_be_master: AtomicBool,
+    /// Since when the subscriptions have not been exchanged with every in-sync neighbor.
+    pub(super) exchange_incomplete_since: Mutex<Option<Duration>>,
     pub(super) unfinished_logouts: UnfinishedLogouts,
     pub(super) sparse_collections: SparseCollections,
 }
@@ -269,7 +271,10 @@ impl ClientContext {
             (permit.is_logout() && watched.is_empty()).then(|| (names.clone(), shared.env.clock.wall_ms()));
         let outcome = self.try_transaction(permit, names, mode, watched, run).await;
         outcome.map_err(|failure| match logout {
-            Some((names, at_ms)) => shared.unfinished_logouts.adopt(self, permit, &names, at_ms, failure),
+            Some((names, at_ms)) => {
+                let rules = &shared.key_rules.load().prefixes;
+                shared.unfinished_logouts.adopt(rules, self.selected_database, permit, &names, at_ms, failure)
+            }
             None => failure,
         })?
     }
@@ -334,7 +339,14 @@ impl ClientContext {
             self.server_state.key_service.execute_transaction(permit, names, access, wait, decide).await;
         // Spring has already stored such a login, which would otherwise stay valid without a user.
         if outcome.as_ref().is_err_and(|failure| failure.reason() == Reason::TooManySessions) {
-            self.server_state.unfinished_logouts.add_rejected_logins(self, permit, &indexed_logins);
+            let shared = &self.server_state;
+            let now_ms = shared.env.clock.wall_ms();
+            shared.unfinished_logouts.add_rejected_logins(
+                self.selected_database,
+                permit,
+                &indexed_logins,
+                now_ms,
+            );
         }
         outcome?;
         self.apply_commit_effects(effects);

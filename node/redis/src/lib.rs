@@ -4,10 +4,10 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `listener`, `loading` | Accept connections, even while the node is starting. |
-//! | `server`, `connection` | Serve clients and run their pipelines. |
+//! | `server`, `connection` | Serve clients, run their pipelines, and implement the commands on a connection's state. |
 //! | `address`, `stats` | Provide the data for Sentinel discovery and `INFO`. |
 //! | `protocol` | Parses commands and encodes replies. |
-//! | `commands` | Implements the commands. |
+//! | `commands` | Lists all commands, and implements those on keys, scripts and databases. |
 //! | `client`, `sharded_command`, `unfinished_logouts` | Run commands as transactions of the request service. |
 //! | `sparse_collections` | Shrinks the trees of sets that were once large. |
 //! | `keyspace`, `rules`, `discards` | Map keys to records, and apply the logout rules. |

@@ -6,12 +6,10 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use parking_lot::Mutex;
 use sojourn_base::env::Rng as _;
 use sojourn_model::session::ReplicaId;
 use sojourn_replication::PubSubBroadcast;
@@ -21,22 +19,13 @@ use sojourn_replication::internal::{
 use tokio::time::MissedTickBehavior;
 
 use super::client::SharedServerState;
-use super::failover::{SentinelDirectory, parse_departure_notice};
+use super::failover::parse_departure_notice;
 
 /// How often links are checked, and how soon a failed series is replaced.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How often an idle node sends an update, from which it learns whether the neighbor has lost its copy.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 const EXCHANGE_POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-#[derive(Default)]
-pub(super) struct NeighborState {
-    pub(super) sentinels: Mutex<SentinelDirectory>,
-    /// Detects when the neighbors must start or stop listing this node.
-    pub(super) could_be_master: AtomicBool,
-    /// Since when the subscriptions have not been exchanged with every in-sync neighbor.
-    incomplete_since: Mutex<Option<Duration>>,
-}
 
 impl RedisPeerHandler for SharedServerState {
     fn handle_broadcast(&self, broadcast: PubSubBroadcast, kind: ChannelKind) {
@@ -56,7 +45,7 @@ impl RedisPeerHandler for SharedServerState {
         if !self.pubsub_broker.update_copy(neighbor, update, caller_for) {
             return false;
         }
-        let mut sentinels = self.neighbors.sentinels.lock();
+        let mut sentinels = self.sentinels.lock();
         sentinels.set_address(neighbor, &address);
         sentinels.adopt_masters(named_masters, self.env.clock.monotonic());
         true
@@ -78,7 +67,7 @@ impl SharedServerState {
                 && self.key_service.replication().has_open_link(peer)
         });
         let now = self.env.clock.monotonic();
-        let mut since = self.neighbors.incomplete_since.lock();
+        let mut since = self.exchange_incomplete_since.lock();
         *since = is_incomplete.then(|| since.unwrap_or(now));
         since.is_some_and(|since| now < since + NEIGHBOR_WAIT_MAX)
     }
@@ -99,7 +88,7 @@ impl SharedServerState {
             }
             let linked = self.key_service.replication().linked_neighbors();
             self.pubsub_broker.retain_copies(&linked);
-            self.neighbors.sentinels.lock().forget_outdated(&linked, self.env.clock.monotonic());
+            self.sentinels.lock().forget_outdated(&linked, self.env.clock.monotonic());
             // The wait must start and end even if no command asks for it.
             self.awaits_subscription_exchange();
             for neighbor in linked.into_iter().filter(|neighbor| updated.insert(*neighbor)) {
@@ -113,7 +102,7 @@ impl SharedServerState {
         self.pubsub_broker.stop_sending_changes(neighbor);
         if error == NeighborUpdateError::Unsupported {
             self.pubsub_broker.mark_copy_unavailable(neighbor);
-            self.neighbors.sentinels.lock().set_address(neighbor, "");
+            self.sentinels.lock().set_address(neighbor, "");
             tokio::time::sleep(HEARTBEAT_INTERVAL).await;
         }
         neighbor
@@ -136,7 +125,7 @@ impl SharedServerState {
         let mut heartbeat_at = Duration::ZERO;
         loop {
             let batch = broker.take_changes(neighbor).ok_or(NeighborUpdateError::Failed)?;
-            let named_masters = self.neighbors.sentinels.lock().masters_named_since(&mut masters_version);
+            let named_masters = self.sentinels.lock().masters_named_since(&mut masters_version);
             let previous_address = std::mem::replace(&mut address, self.sentinel_address());
             let until_heartbeat = heartbeat_at.saturating_sub(self.env.clock.monotonic());
             let has_news =

@@ -17,17 +17,17 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::channels::PubSubBroker;
-use super::client::{ClientContext, DATABASE_COUNT, SharedServerState};
+use super::client::{ClientContext, SharedServerState};
 use super::commands::COMMANDS;
 use super::connection::{Connection, handshake_deadline};
 use super::discards::WriteAfterLogoutReporter;
 use super::events::{KeyEventNotifier, report_ended_sessions};
+use super::keyspace::DATABASE_COUNT;
 use super::listener::{IncomingConnection, RedisListener};
-use super::neighbors::NeighborState;
 use super::protocol::CommandLimits;
 use super::rules::CurrentRules;
 use super::script::{ScriptCache, ScriptConcurrencyLimiter};
-use super::sparse_collections::{SparseCollections, shrink_collections};
+use super::sparse_collections::SparseCollections;
 use super::stats::ServerInfoStats;
 use super::unfinished_logouts::{UnfinishedLogouts, complete_logouts};
 use super::usage::{UsageGathering, WriteSampler};
@@ -115,7 +115,9 @@ impl RedisServer {
             verdicts,
             is_moving_clients: false.into(),
             announcements: parking_lot::Mutex::default(),
-            neighbors: NeighborState::default(),
+            sentinels: parking_lot::Mutex::default(),
+            could_be_master: false.into(),
+            exchange_incomplete_since: parking_lot::Mutex::default(),
             unfinished_logouts: UnfinishedLogouts::default(),
             sparse_collections: SparseCollections::default(),
         };
@@ -303,4 +305,8 @@ async fn run_expiry_loop(shared: Arc<SharedServerState>, stopping: CancellationT
     while stopping.run_until_cancelled(tokio::time::sleep(MAINTENANCE_INTERVAL)).await.is_some() {
         shared.key_event_notifier.emit_expired_events(&internal_client, &mut partitioned_at).await;
     }
+}
+
+async fn shrink_collections(shared: Arc<SharedServerState>) {
+    shared.sparse_collections.shrink_continually(&shared.key_service, &shared.namespace_by_database).await;
 }

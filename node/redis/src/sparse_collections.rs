@@ -20,7 +20,6 @@ use sojourn_service::service::keys::{
 use tokio::sync::Notify;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::client::SharedServerState;
 use crate::keyspace::{MemberScope, ShardId, Shards, VacantChild, is_vacant_shard, plan_detachment};
 
 /// A later command reports a collection again if there is no room for it.
@@ -57,32 +56,36 @@ impl SparseCollections {
             self.added.notify_one();
         }
     }
-}
 
-pub(super) async fn shrink_collections(shared: Arc<SharedServerState>) {
-    let SparseCollections { queue, added } = &shared.sparse_collections;
-    let shrink = |collection: Collection| async {
-        if let Err(failure) = shrink_collection(&shared, &collection).await {
-            sojourn_base::debug!(reason = failure.reason().as_str(), "cannot shrink a collection");
-        }
-        // Commands keep reporting a collection that cannot shrink, for example during a network partition.
-        tokio::time::sleep(QUIET_PERIOD).await;
-        collection
-    };
-    let mut running = FuturesUnordered::new();
-    loop {
-        tokio::select! {
-            biased;
-            Some(finished) = running.next() => { queue.lock().unfinished.remove(&finished); }
-            () = added.notified() => running.extend(std::mem::take(&mut queue.lock().unstarted).into_iter().map(shrink)),
+    /// Shrinks the collections as they are added. `namespaces` is indexed by database number.
+    pub(super) async fn shrink_continually(&self, keys: &Arc<RedisKeyService>, namespaces: &[String]) {
+        let Self { queue, added } = self;
+        let shrink = |collection: Collection| async {
+            let (database, name) = &collection;
+            if let Err(failure) = shrink_collection(keys, &namespaces[*database as usize], name).await {
+                sojourn_base::debug!(reason = failure.reason().as_str(), "cannot shrink a collection");
+            }
+            // Commands keep reporting a collection that cannot shrink, for example during a network partition.
+            tokio::time::sleep(QUIET_PERIOD).await;
+            collection
+        };
+        let mut running = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                biased;
+                Some(finished) = running.next() => { queue.lock().unfinished.remove(&finished); }
+                () = added.notified() => running.extend(std::mem::take(&mut queue.lock().unstarted).into_iter().map(shrink)),
+            }
         }
     }
 }
 
-async fn shrink_collection(shared: &SharedServerState, (database, name): &Collection) -> Result<(), Failure> {
-    let keys = &shared.key_service;
+async fn shrink_collection(
+    keys: &Arc<RedisKeyService>,
+    namespace: &str,
+    name: &Bytes,
+) -> Result<(), Failure> {
     let caller = keys.internal_caller();
-    let namespace = &shared.namespace_by_database[*database as usize];
     let permit = RequestPermit::for_method(&caller, Method::new("SREM", Role::App), namespace)?;
     let tree = Tree { keys, permit, name };
     // Each pass makes the level above it vacant.

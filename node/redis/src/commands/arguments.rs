@@ -12,7 +12,7 @@ use crate::protocol::Reply;
 const INPUT_QUOTED_IN_ERROR_BYTES_MAX: usize = 64;
 
 /// Converts a subcommand or option name to uppercase for case-insensitive matching. Truncates long input.
-pub(super) fn uppercase_keyword(keyword: &[u8]) -> Cow<'_, str> {
+pub(crate) fn uppercase_keyword(keyword: &[u8]) -> Cow<'_, str> {
     let mut name = String::from_utf8_lossy(&keyword[..keyword.len().min(INPUT_QUOTED_IN_ERROR_BYTES_MAX)]);
     if name.bytes().any(|byte| byte.is_ascii_lowercase()) {
         name.to_mut().make_ascii_uppercase();
@@ -21,20 +21,20 @@ pub(super) fn uppercase_keyword(keyword: &[u8]) -> Cow<'_, str> {
 }
 
 /// Truncates and escapes a command or option name, so that an error message can quote it.
-pub(super) fn escape_for_error_message(argument: &[u8]) -> String {
+pub(crate) fn escape_for_error_message(argument: &[u8]) -> String {
     argument[..argument.len().min(INPUT_QUOTED_IN_ERROR_BYTES_MAX)].escape_ascii().to_string()
 }
 
-pub(super) fn count_to_reply(items: usize) -> Reply {
+pub(crate) fn count_to_reply(items: usize) -> Reply {
     Reply::Integer(i64::try_from(items).unwrap_or(i64::MAX))
 }
 
-pub(super) fn wrong_arity_error<T>(command: &str) -> CommandResult<T> {
+pub(crate) fn wrong_arity_error<T>(command: &str) -> CommandResult<T> {
     fail_with_reply(format!("ERR wrong number of arguments for '{command}' command"))
 }
 
 /// Parses a 64-bit integer in canonical form: without a plus sign, leading zeros or spaces.
-pub(super) fn parse_integer(argument: &[u8]) -> CommandResult<i64> {
+pub(crate) fn parse_integer(argument: &[u8]) -> CommandResult<i64> {
     let is_canonical = matches!(argument, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
     let number = str::from_utf8(argument).ok().filter(|_| is_canonical).and_then(|text| text.parse().ok());
     number.map_or_else(|| fail_with_reply(NOT_AN_INTEGER_ERROR), Ok)

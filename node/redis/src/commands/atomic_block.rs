@@ -21,10 +21,10 @@ const KEY_SCANS_PER_TRANSACTION_MAX: usize = 256;
 const SMALL_TRANSACTION_COMMANDS_MAX: usize = 64;
 
 pub(crate) struct AtomicBlock<'a> {
-    pub(super) commands: Vec<(Command, Vec<&'a [u8]>)>,
+    pub(crate) commands: Vec<(Command, Vec<&'a [u8]>)>,
     /// The keys that the commands declare.
-    pub(super) names: Vec<Bytes>,
-    pub(super) access: RedisKeyAccessMode,
+    pub(crate) names: Vec<Bytes>,
+    pub(crate) access: RedisKeyAccessMode,
 }
 
 impl<'a> AtomicBlock<'a> {

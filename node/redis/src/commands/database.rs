@@ -11,9 +11,9 @@ use sojourn_service::service::{RequestPermit, SessionRequestService};
 use super::Args;
 use super::arguments::{ScanOptions, parse_scan_cursor, uppercase_keyword};
 use crate::channels::{GLOB_MATCH_STEPS_MAX, glob_matches};
-use crate::client::{ClientContext, DATABASE_COUNT, WatchedKeyVersions};
+use crate::client::{ClientContext, WatchedKeyVersions};
 use crate::error::{CommandResult, SYNTAX_ERROR, UNSUPPORTED_PREFIX, fail_with_reply, unsupported_error};
-use crate::keyspace::{KeyContent, Transaction, check_reply_size};
+use crate::keyspace::{DATABASE_COUNT, KeyContent, Transaction, check_reply_size};
 use crate::protocol::Reply;
 
 /// The number of records that one `SCAN` examines if it has no `COUNT` option.

@@ -8,11 +8,13 @@ use sojourn_service::access::Role;
 use sojourn_service::service::keys::KeyCount;
 
 use super::Args;
-use super::server::REDIS_VERSION;
 use crate::client::ClientContext;
 use crate::error::CommandResult;
 use crate::keyspace::AFTER_DELETE_RULES_BY_STORED_CODE;
 use crate::protocol::Reply;
+
+/// The Redis version that the server reports. Clients use it to decide which commands are available.
+pub(crate) const REDIS_VERSION: &str = "7.0.0";
 
 /// The names of the `INFO` sections, in reply order. Each name is paired with `true` if a plain `INFO`
 /// command includes that section.

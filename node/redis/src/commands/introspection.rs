@@ -11,7 +11,7 @@ use crate::protocol::Reply;
 
 /// Runs the Redis command `COMMAND`, which describes the supported commands. `arguments` starts with the
 /// subcommand, if there is one.
-pub(super) fn run_command_introspection(arguments: &[Bytes]) -> CommandResult {
+pub(crate) fn run_command_introspection(arguments: &[Bytes]) -> CommandResult {
     let describe_all = || Reply::Array(COMMANDS.iter().map(describe_command).collect());
     let Some((action, names)) = arguments.split_first() else { return Ok(describe_all()) };
     match (uppercase_keyword(action).as_ref(), names) {

@@ -97,7 +97,7 @@ impl KeyBlock {
             self.access.needs_locks = true;
         } else {
             let (_, key_command) = Command::find_single_key_command(&parts[0], parts.len())?;
-            if requests_delete(command, &parts, || server.env.clock.wall_ms()) {
+            if requests_delete(command.name, &parts, || server.env.clock.wall_ms()) {
                 return None;
             }
             self.access.may_write |= key_command.access.may_write;

@@ -3,7 +3,7 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use super::arguments::{ExpiryFormat, escape_for_error_message, parse_integer, uppercase_keyword};
-use super::{Args, Command, KeyCommandResult};
+use super::{Args, KeyCommandResult};
 use crate::error::{CommandResult, fail_with_reply};
 use crate::keyspace::{KeyContent, Transaction, is_logout_field};
 use crate::protocol::Reply;
@@ -62,27 +62,27 @@ fn run_expire_command<'t>(
 }
 
 #[inline]
-pub(super) fn is_spring_logout(command: Command, parts: &[impl AsRef<[u8]>]) -> bool {
-    let ("hset" | "hmset", [_, name, pairs @ ..]) = (command.name, parts) else { return false };
+pub(super) fn is_spring_logout(command_name: &str, parts: &[impl AsRef<[u8]>]) -> bool {
+    let ("hset" | "hmset", [_, name, pairs @ ..]) = (command_name, parts) else { return false };
     pairs.chunks_exact(2).any(|pair| is_logout_field(name.as_ref(), pair[0].as_ref(), pair[1].as_ref()))
 }
 
 /// Returns whether a single-key command asks to delete its key: directly, through a time in the past, or as Spring does.
 pub(crate) fn requests_delete(
-    command: Command,
+    command_name: &str,
     parts: &[impl AsRef<[u8]>],
     now_ms: impl Fn() -> u64,
 ) -> bool {
     let has_option =
         |option: &str| parts.get(2).is_some_and(|part| part.as_ref().eq_ignore_ascii_case(option.as_bytes()));
-    let (position, now) = match command.name {
+    let (position, now) = match command_name {
         "del" | "unlink" | "getdel" => return true,
         "expire" | "pexpire" => (2, 0),
         "expireat" => (2, now_ms() / 1_000),
         "pexpireat" => (2, now_ms()),
         "getex" if has_option("exat") => (3, now_ms() / 1_000),
         "getex" if has_option("pxat") => (3, now_ms()),
-        _ => return is_spring_logout(command, parts),
+        _ => return is_spring_logout(command_name, parts),
     };
     parts
         .get(position)

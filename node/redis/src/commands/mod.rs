@@ -1,4 +1,6 @@
 //! The implementations of the Redis commands. The `table` module lists all supported commands.
+//!
+//! The commands that use a connection's own state, such as `AUTH` and `MULTI`, are in `connection`.
 
 mod arguments;
 mod atomic_block;
@@ -10,29 +12,30 @@ mod key_block;
 mod keys;
 mod member_scans;
 mod migration;
-mod multi;
 mod ordering;
 mod pubsub;
 mod ranges;
 mod scripts;
-mod sentinel;
-mod server;
 mod sets;
 mod sorted_sets;
+mod stateless;
 mod strings;
 mod table;
 mod unsupported;
 
 use bytes::Bytes;
 
+pub(super) use arguments::{
+    count_to_reply, escape_for_error_message, parse_integer, uppercase_keyword, wrong_arity_error,
+};
 pub(super) use atomic_block::AtomicBlock;
-pub(super) use info::startup_info_reply;
+pub(super) use info::{REDIS_VERSION, startup_info_reply};
+pub(super) use introspection::run_command_introspection;
 pub(super) use key_block::{KeyBlock, key_position};
 pub(super) use keys::requests_delete;
-pub(super) use multi::MultiExecState;
 pub(super) use ordering::Access;
 pub(super) use scripts::TransactionRunner;
-pub(super) use sentinel::SentinelHistory;
+pub(super) use stateless::run_stateless_command;
 pub(super) use table::{COMMANDS, Command, CommandKind, KeyCommand};
 pub(super) use unsupported::{UnsupportedCall, find_unsupported_option};
 

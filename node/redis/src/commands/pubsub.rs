@@ -1,4 +1,4 @@
-//! The pub/sub commands: `SUBSCRIBE` and its variants, `PUBLISH` and `PUBSUB`.
+//! Authorizes subscriptions, and implements `PUBLISH` and `PUBSUB`.
 
 use std::collections::BTreeMap;
 
@@ -10,18 +10,14 @@ use sojourn_service::internal::Method;
 use super::Command;
 use super::arguments::{count_to_reply, escape_for_error_message, uppercase_keyword, wrong_arity_error};
 use crate::channels::{
-    CHANNEL_NAME_BYTES_MAX, ChannelKind, NeighborConfirmation, PubSubMessage, Subscriber, SubscriptionKind,
+    CHANNEL_NAME_BYTES_MAX, ChannelKind, NeighborConfirmation, PubSubMessage,
     parse_database_from_event_channel,
 };
 use crate::client::ClientContext;
-use crate::connection::Connection;
 use crate::error::{CommandResult, fail_with_reply};
 use crate::keyspace::check_reply_size;
 use crate::protocol::Reply;
 
-/// The commands that a RESP2 client may send while it is subscribed, in addition to `PING` and the
-/// subscription commands.
-const COMMANDS_ALLOWED_WHILE_SUBSCRIBED: [&str; 3] = ["quit", "reset", "hello"];
 const PUBSUB_HELP: [&str; 5] = [
     "PUBSUB CHANNELS [pattern]: lists the channels that have subscribers in this region",
     "PUBSUB NUMSUB [channel ...]: counts the subscribers of each channel",
@@ -30,88 +26,10 @@ const PUBSUB_HELP: [&str; 5] = [
     "PUBSUB SHARDNUMSUB [channel ...]: like NUMSUB, for shard channels",
 ];
 
-impl Connection {
-    /// Runs `command` if it subscribes or unsubscribes. While a RESP2 connection is subscribed, this method
-    /// also answers `PING` and rejects the commands that Redis forbids in that state. Returns `None` if the
-    /// command should be dispatched normally.
-    pub(crate) async fn try_run_subscription_command(
-        &mut self,
-        command: Command,
-        names: &[Bytes],
-    ) -> Option<Vec<Reply>> {
-        let (kind, is_subscribe) = match command.name {
-            _ if self.multi_exec_state.is_in_multi_block() => return None,
-            "subscribe" => (SubscriptionKind::Channel(ChannelKind::Plain), true),
-            "ssubscribe" => (SubscriptionKind::Channel(ChannelKind::Shard), true),
-            "psubscribe" => (SubscriptionKind::Pattern, true),
-            "unsubscribe" => (SubscriptionKind::Channel(ChannelKind::Plain), false),
-            "sunsubscribe" => (SubscriptionKind::Channel(ChannelKind::Shard), false),
-            "punsubscribe" => (SubscriptionKind::Pattern, false),
-            "ping" if self.is_in_subscribed_mode() => {
-                let message = names.first().cloned().unwrap_or_default();
-                return Some(vec![Reply::Array(vec![Reply::bulk("pong"), Reply::BulkString(message)])]);
-            }
-            name if self.is_in_subscribed_mode() && !COMMANDS_ALLOWED_WHILE_SUBSCRIBED.contains(&name) => {
-                let allowed = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
-                return Some(vec![Reply::Error(format!("ERR Can't execute '{name}': {allowed}"))]);
-            }
-            _ => return None,
-        };
-        if is_subscribe && let Err(denied) = self.client_context.authorize_subscription(command, names) {
-            return Some(vec![denied]);
-        }
-        let shared = self.client_context.server_state.clone();
-        shared.wait_for_subscription_exchange().await;
-        let replies = if is_subscribe {
-            self.subscribe(kind, names)
-        } else {
-            shared.pubsub_broker.unsubscribe(&mut self.subscriber, kind, names)
-        };
-        self.hold_next_replies_until(shared.pubsub_broker.share_subscriptions());
-        Some(replies)
-    }
-
-    fn subscribe(&mut self, kind: SubscriptionKind, names: &[Bytes]) -> Vec<Reply> {
-        let channels = &self.client_context.server_state.pubsub_broker;
-        let create = || {
-            Subscriber::new(
-                self.id,
-                self.advertised_address.clone(),
-                self.client_context.caller.clone(),
-                self.client_context.buffer_memory_account.clone(),
-            )
-        };
-        let subscribe = |name| channels.subscribe(&mut self.subscriber, create, kind, name);
-        names.iter().map(subscribe).map(|result| result.unwrap_or_else(|rejected| rejected)).collect()
-    }
-
-    /// Runs `PUBLISH`, `SPUBLISH` or `PUBSUB`. `parts` contains the arguments without the command name.
-    pub(crate) async fn run_pubsub_command(&mut self, command: Command, parts: &[Bytes]) -> CommandResult {
-        self.client_context.server_state.wait_for_subscription_exchange().await;
-        let (Some(kind), [channel, payload]) = (published_channel_kind(command), parts) else {
-            return self.client_context.inspect_subscriptions(command, parts);
-        };
-        let (receivers, confirmation) = self.client_context.publish(command, kind, channel, payload)?;
-        // The wait keeps a publisher from outrunning the neighbors, and orders its messages before any that follow
-        // the reply.
-        self.hold_next_replies_until(confirmation);
-        Ok(count_to_reply(receivers))
-    }
-}
-
-/// Returns `None` for a command that does not publish.
-fn published_channel_kind(command: Command) -> Option<ChannelKind> {
-    match command.name {
-        "publish" => Some(ChannelKind::Plain),
-        "spublish" => Some(ChannelKind::Shard),
-        _ => None,
-    }
-}
-
 impl ClientContext {
     /// Checks that the client may subscribe, and is within its rate limit. Access to any one database is
     /// enough, because subscribers often stay in database 0 even if the application uses another database.
-    fn authorize_subscription(&self, command: Command, names: &[Bytes]) -> CommandResult<()> {
+    pub(crate) fn authorize_subscription(&self, command: Command, names: &[Bytes]) -> CommandResult<()> {
         // Sentinel clients subscribe to events such as `+switch-master` even as read-only users, so only the
         // rate limit applies.
         if names.iter().all(|name| name.starts_with(b"+") || name.starts_with(b"-")) {
@@ -158,7 +76,7 @@ impl ClientContext {
             .map_or(self.namespace(), String::as_str)
     }
 
-    fn publish(
+    pub(crate) fn publish(
         &self,
         command: Command,
         kind: ChannelKind,
@@ -171,7 +89,7 @@ impl ClientContext {
     }
 
     /// Runs `PUBSUB`. `parts` contains the arguments without the command name.
-    pub(super) fn inspect_subscriptions(&self, command: Command, parts: &[Bytes]) -> CommandResult {
+    pub(crate) fn inspect_subscriptions(&self, command: Command, parts: &[Bytes]) -> CommandResult {
         self.acquire_permit(command.name_for_audit_log(), Role::App)?;
         let Some((action, arguments)) = parts.split_first() else { return wrong_arity_error(command.name) };
         match (uppercase_keyword(action).as_ref(), arguments) {

@@ -14,7 +14,7 @@ use sojourn_service::service::RequestPermit;
 use super::arguments::{
     count_to_reply, escape_for_error_message, parse_integer, uppercase_keyword, wrong_arity_error,
 };
-use super::server::run_stateless_command;
+use super::stateless::run_stateless_command;
 use super::{Args, Command, CommandKind, KeyCommand, KeyCommandReply, UnsupportedCall, args_as_byte_slices};
 use crate::channels::{ChannelKind, PubSubMessage};
 use crate::client::ClientContext;

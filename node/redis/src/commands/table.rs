@@ -342,7 +342,7 @@ impl KeyCommand {
     /// Like [`Self::method`], but also recognizes a logout by its arguments.
     #[inline]
     pub(crate) fn method_for(&self, command: Command, args: Args<'_>) -> Method {
-        if keys::is_spring_logout(command, args) {
+        if keys::is_spring_logout(command.name, args) {
             Method::logout(command.name_for_audit_log(), Role::App)
         } else {
             self.method(command)

@@ -91,7 +91,7 @@ impl Connection {
         if !self.is_authenticated() {
             return Lane::Anonymous;
         }
-        if requests_delete(command, &args, || server.env.clock.wall_ms()) {
+        if requests_delete(command.name, &args, || server.env.clock.wall_ms()) {
             return Lane::Urgent;
         }
         let (name, value) = match (command.name, &args[..]) {
@@ -138,7 +138,7 @@ impl Connection {
         for raw_command in reader.commands() {
             let Some((command, key_command, _)) = parse_single_key_command(raw_command) else { break };
             let args: SmallVec<[&[u8]; 6]> = raw_command.iter().collect();
-            if requests_delete(command, &args, || server.env.clock.wall_ms()) {
+            if requests_delete(command.name, &args, || server.env.clock.wall_ms()) {
                 break;
             }
             self.pipeline.staged_replies.extend_from_slice(&reply);

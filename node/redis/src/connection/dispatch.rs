@@ -99,7 +99,7 @@ impl Connection {
 
     /// Runs a command to completion and returns its reply. Commands such as `GET` and `SET` do not use this
     /// method, because they are pipelined through `start_command_batch` or `start_key_command`.
-    pub(crate) async fn run_command(&mut self, command: Command, parts: &[Bytes]) -> CommandResult {
+    pub(super) async fn run_command(&mut self, command: Command, parts: &[Bytes]) -> CommandResult {
         match command.kind {
             CommandKind::ConnectionOrServer => {
                 self.run_connection_command(command.spec().name, &parts[1..]).await
@@ -123,7 +123,7 @@ impl Connection {
 
     /// Waits until this connection's in-flight commands on any of the named keys have finished, so that a
     /// transaction can write those keys without overtaking them.
-    pub(crate) async fn wait_for_commands_on_keys(&mut self, names: &[Bytes]) {
+    pub(super) async fn wait_for_commands_on_keys(&mut self, names: &[Bytes]) {
         if self.pipeline.has_queued_replies() {
             let client = &self.client_context;
             let mut keys: Vec<_> = names
@@ -136,7 +136,7 @@ impl Connection {
     }
 
     /// Delays the replies from now on, but not the commands, so that a pipeline waits for the neighbors only once.
-    pub(crate) fn hold_next_replies_until(&mut self, confirmation: NeighborConfirmation) {
+    pub(super) fn hold_next_replies_until(&mut self, confirmation: NeighborConfirmation) {
         let Some(confirmation) = confirmation else { return };
         let no_reply = Box::pin(async {
             confirmation.await;

@@ -13,12 +13,12 @@ use sojourn_service::service::RequestPermit;
 use sojourn_service::service::keys::{PREFETCH_BATCH_SIZE, RedisFastPathContext};
 
 use super::Connection;
+use super::multi::MultiExecState;
 use super::pipeline::ReplyPipeline;
-use super::request::{OwnedRequest, attempt_on_key};
+use super::request::{KeyCommandInvocation, OwnedRequest, attempt_on_key};
 use super::waiting_command::WaitingCommand;
 use crate::client::ClientContext;
-use crate::commands::{Access, Args, Command, KeyBlock, KeyCommand, MultiExecState, find_unsupported_option};
-use crate::keyspace::{is_principal_index, listed_session_name};
+use crate::commands::{Access, Args, Command, KeyBlock, KeyCommand, find_unsupported_option};
 use crate::protocol::{CommandReader, ProtocolVersion, RawCommand, Reply};
 
 /// How long a connection starts commands before other connections get their turn. It bounds how long a client
@@ -33,50 +33,6 @@ pub(super) enum ActionAfterCommandBatch {
     /// Run the next command outside a batch, because it is not eligible for batching or must wait for an
     /// earlier command.
     DispatchSingleCommand,
-}
-
-/// A parsed command that reads or writes keys, together with its arguments.
-#[derive(Clone, Copy)]
-pub(super) struct KeyCommandInvocation<'a> {
-    pub(super) command: Command,
-    pub(super) key_command: &'static KeyCommand,
-    pub(super) order: Access,
-    pub(super) args: Args<'a>,
-}
-
-impl<'a> KeyCommandInvocation<'a> {
-    #[inline]
-    fn new(
-        client: &ClientContext,
-        command: Command,
-        key_command: &'static KeyCommand,
-        args: Args<'a>,
-    ) -> Self {
-        let is_session =
-            |name: &[u8]| client.server_state.key_rules.load().prefixes.is_named_like_session(name);
-        Self { command, key_command, order: key_command.order_for(command, args, is_session), args }
-    }
-
-    /// Returns whether the command also writes the sessions that its members name, by logging a user in to them.
-    #[inline]
-    fn adds_to_principal_index(self) -> bool {
-        self.command.name == "sadd"
-            && is_principal_index(self.args[1])
-            && !sojourn_model::injected_bug!(IndexOvertakesSession)
-    }
-
-    /// Returns the sorted keys on which the command keeps its order in a pipeline.
-    fn ordered_keys(self, client: &ClientContext) -> SmallVec<[Key; 1]> {
-        let to_key = |name: &[u8]| client.server_state.key_service.record_key(client.namespace(), name);
-        let mut keys: SmallVec<[Key; 1]> = self.key_command.key_names(self.args).map(to_key).collect();
-        // A session that the command did not find would stay without a user, and survive a global logout.
-        if self.adds_to_principal_index() {
-            let names = self.args[2..].iter().filter_map(|member| listed_session_name(self.args[1], member));
-            keys.extend(names.map(|name| to_key(&name)));
-        }
-        keys.sort_unstable();
-        keys
-    }
 }
 
 /// A single-key command whose arguments are still in the receive buffer.

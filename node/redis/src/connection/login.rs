@@ -50,13 +50,13 @@ pub(super) async fn wait_for_login_timeout_or_eviction(
 impl Connection {
     /// Returns whether the client may run commands. This is true once the client has authenticated, and is
     /// always true if no passwords are configured.
-    pub(crate) fn is_authenticated(&self) -> bool {
+    pub(super) fn is_authenticated(&self) -> bool {
         self.has_authenticated || self.client_context.server_state.passwords.is_empty()
     }
 
     /// Authenticates the connection. A `user` who has no configured password is treated as the default user,
     /// for both the password check and permissions.
-    pub(crate) async fn log_in(&mut self, user: &[u8], password: &[u8]) -> CommandResult {
+    pub(super) async fn log_in(&mut self, user: &[u8], password: &[u8]) -> CommandResult {
         let shared = self.client_context.server_state.clone();
         if shared.passwords.is_empty() {
             return fail_with_reply(

@@ -6,8 +6,12 @@ mod closing;
 mod dispatch;
 mod key_commands;
 mod login;
+mod multi;
 mod pipeline;
+mod pubsub;
 mod request;
+mod sentinel;
+mod server_commands;
 mod waiting_command;
 
 use std::future::poll_fn;
@@ -28,11 +32,12 @@ pub(super) use self::closing::handshake_deadline;
 use self::closing::{CloseCondition, CloseSchedule, IDLE_TIME_MIN, discard_input};
 use self::key_commands::ActionAfterCommandBatch;
 use self::login::{DEFAULT_USER, LoginState, TIME_TO_AUTHENTICATE_MAX, wait_for_login_timeout_or_eviction};
+use self::multi::MultiExecState;
 use self::pipeline::ReplyPipeline;
+use self::sentinel::SentinelHistory;
 use super::address::HostPort;
 use super::channels::Subscriber;
 use super::client::{ClientContext, SharedServerState};
-use super::commands::{MultiExecState, SentinelHistory};
 use super::listener::EstablishedConnection;
 use super::protocol::{CommandLimits, CommandReader, ProtocolVersion, Reply};
 
@@ -52,22 +57,22 @@ const REPLY_SEND_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECTION_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Connection {
-    pub(super) id: i64,
+    id: i64,
     /// The address that Sentinel discovery returns: `redis.advertise`, or else the one that the client used.
-    pub(super) advertised_address: HostPort,
+    advertised_address: HostPort,
     /// The connection's current user and database. `AUTH` and `SELECT` replace the whole `Arc`, so in-flight
     /// commands keep the user and database that they started with.
-    pub(super) client_context: Arc<ClientContext>,
-    pub(super) client_name: Bytes,
-    pub(super) protocol_version: ProtocolVersion,
-    pub(super) multi_exec_state: MultiExecState,
+    client_context: Arc<ClientContext>,
+    client_name: Bytes,
+    protocol_version: ProtocolVersion,
+    multi_exec_state: MultiExecState,
     /// The connection's pub/sub subscriptions, or `None` if it has none.
-    pub(super) subscriber: Option<Subscriber>,
+    subscriber: Option<Subscriber>,
     /// Whether the connection has stopped reading commands. It closes once the pending replies are sent.
-    pub(super) is_closing: bool,
-    pub(super) sentinel_history: SentinelHistory,
+    is_closing: bool,
+    sentinel_history: SentinelHistory,
     pipeline: ReplyPipeline,
-    pub(super) peer_address: String,
+    peer_address: String,
     login_state: LoginState,
     /// Whether the client has authenticated since it connected or last sent `RESET`.
     has_authenticated: bool,
@@ -142,11 +147,11 @@ impl Connection {
 
     /// Returns whether the connection uses RESP2 and has at least one subscription. Such a connection rejects
     /// most commands, because a RESP2 client cannot distinguish pub/sub messages from replies.
-    pub(super) fn is_in_subscribed_mode(&self) -> bool {
+    fn is_in_subscribed_mode(&self) -> bool {
         self.subscriber.is_some() && self.protocol_version == ProtocolVersion::Resp2
     }
 
-    pub(super) fn reset_client_state(&mut self) {
+    fn reset_client_state(&mut self) {
         self.client_context.server_state.pubsub_broker.remove_subscriber(self.subscriber.take());
         let caller =
             self.client_context.server_state.key_service.access_control().caller_for_client(DEFAULT_USER);

@@ -2,6 +2,7 @@
 //! its key's owner, and a transaction.
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 use sojourn_model::command::RedisKeyWrite;
 use sojourn_model::session::Key;
 use sojourn_service::internal::{BlockCounts, ForwardedCommand};
@@ -11,14 +12,13 @@ use sojourn_service::service::keys::{
     RedisSlowPathReason, UnacknowledgedWrites,
 };
 
-use super::key_commands::KeyCommandInvocation;
 use crate::client::{ClientContext, WatchedKeyVersions};
 use crate::commands::{
-    Access, AtomicBlock, Command, KeyBlock, KeyCommand, args_as_byte_slices, requests_delete,
+    Access, Args, AtomicBlock, Command, KeyBlock, KeyCommand, args_as_byte_slices, requests_delete,
 };
 use crate::error::CommandResult;
 use crate::forwarded::FORWARDED_COMMAND_BYTES_MAX;
-use crate::keyspace::{Transaction, WritePlanner};
+use crate::keyspace::{Transaction, WritePlanner, is_principal_index, listed_session_name};
 use crate::protocol::{ProtocolVersion, Reply};
 use crate::sharded_command::ShardedCommand;
 
@@ -31,6 +31,50 @@ pub(super) type Wait = Option<RedisSlowPathReason>;
 
 /// Where an attempt puts its encoded reply, and the writes that the reply must wait for.
 type Destination<'a> = (&'a mut Vec<u8>, &'a mut UnacknowledgedWrites);
+
+/// A parsed command that reads or writes keys, together with its arguments.
+#[derive(Clone, Copy)]
+pub(super) struct KeyCommandInvocation<'a> {
+    pub(super) command: Command,
+    pub(super) key_command: &'static KeyCommand,
+    pub(super) order: Access,
+    pub(super) args: Args<'a>,
+}
+
+impl<'a> KeyCommandInvocation<'a> {
+    #[inline]
+    pub(super) fn new(
+        client: &ClientContext,
+        command: Command,
+        key_command: &'static KeyCommand,
+        args: Args<'a>,
+    ) -> Self {
+        let is_session =
+            |name: &[u8]| client.server_state.key_rules.load().prefixes.is_named_like_session(name);
+        Self { command, key_command, order: key_command.order_for(command, args, is_session), args }
+    }
+
+    /// Returns whether the command also writes the sessions that its members name, by logging a user in to them.
+    #[inline]
+    pub(super) fn adds_to_principal_index(self) -> bool {
+        self.command.name == "sadd"
+            && is_principal_index(self.args[1])
+            && !sojourn_model::injected_bug!(IndexOvertakesSession)
+    }
+
+    /// Returns the sorted keys on which the command keeps its order in a pipeline.
+    pub(super) fn ordered_keys(self, client: &ClientContext) -> SmallVec<[Key; 1]> {
+        let to_key = |name: &[u8]| client.server_state.key_service.record_key(client.namespace(), name);
+        let mut keys: SmallVec<[Key; 1]> = self.key_command.key_names(self.args).map(to_key).collect();
+        // A session that the command did not find would stay without a user, and survive a global logout.
+        if self.adds_to_principal_index() {
+            let names = self.args[2..].iter().filter_map(|member| listed_session_name(self.args[1], member));
+            keys.extend(names.map(|name| to_key(&name)));
+        }
+        keys.sort_unstable();
+        keys
+    }
+}
 
 pub(super) enum OwnedRequest {
     Command { command: Command, key_command: &'static KeyCommand, order: Access, parts: Vec<Bytes> },
@@ -148,7 +192,7 @@ impl OwnedRequest {
         let Self::Command { command, parts, .. } = self else { return true };
         // Only a transaction can finish a delete whose owner fails, and it may be a logout.
         self.memory_bytes() <= FORWARDED_COMMAND_BYTES_MAX
-            && !requests_delete(*command, parts, || client.server_state.env.clock.wall_ms())
+            && !requests_delete(command.name, parts, || client.server_state.env.clock.wall_ms())
     }
 
     pub(super) fn describe_for_owner(

@@ -10,12 +10,14 @@
 //! | `expiry_queue` | The keys that this node tracks. |
 //! | `expired_keys` | Checks the keys that are due, and emits their events. |
 //! | `queue_copies` | The copies that this node keeps as a standby. |
-//! | `standby` | Sends this node's queue to its standby, and takes over the queues of silent neighbors. |
+//! | `standby` | The state of both ends of a copy. |
+//! | `queue_exchange` | Sends this node's queue to its standby, and takes over the queues of silent neighbors. |
 
 mod ended_sessions;
 mod expired_keys;
 mod expiry_queue;
 mod queue_copies;
+mod queue_exchange;
 mod standby;
 #[cfg(test)]
 mod tests;

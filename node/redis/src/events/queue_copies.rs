@@ -10,7 +10,7 @@ use sojourn_service::internal::{ExpiryChange, ExpiryUpdate};
 
 use super::DatabaseAndKeyName;
 use super::expiry_queue::{KEYS_PER_STEP_MAX, KeyBudget};
-use crate::client::DATABASE_COUNT;
+use crate::keyspace::DATABASE_COUNT;
 
 /// How long a copy may go without an update before the standby takes over. A needless takeover loses nothing, because
 /// two nodes may track one key.

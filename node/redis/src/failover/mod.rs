@@ -57,7 +57,7 @@ impl SharedServerState {
             return BTreeMap::new();
         }
         let replication = self.key_service.replication();
-        let mut sentinels = self.neighbors.sentinels.lock().addresses();
+        let mut sentinels = self.sentinels.lock().addresses();
         // All nodes may advertise the same load balancer.
         sentinels.retain(|neighbor, address| {
             address != used_address
@@ -79,7 +79,7 @@ impl SharedServerState {
 
     pub(super) fn handle_departure_notice(&self, peer: ReplicaId) {
         // A client that reacts to the announcement must not be referred back to that node.
-        self.neighbors.sentinels.lock().set_address(peer, "");
+        self.sentinels.lock().set_address(peer, "");
         let now = self.env.clock.monotonic();
         self.announcements.lock().record_notice(peer, &self.verdicts.borrow().region, now);
         self.announce_master_if_due();
@@ -87,7 +87,7 @@ impl SharedServerState {
 
     pub(super) fn announce_master_if_due(&self) {
         let can_be_master = self.can_be_master();
-        if self.neighbors.could_be_master.swap(can_be_master, Ordering::Relaxed) != can_be_master {
+        if self.could_be_master.swap(can_be_master, Ordering::Relaxed) != can_be_master {
             self.pubsub_broker.report_news();
         }
         let now = self.env.clock.monotonic();

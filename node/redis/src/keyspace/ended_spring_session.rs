@@ -8,7 +8,7 @@ use sojourn_model::session::SessionView;
 use sojourn_service::service::keys::RedisKeyStatus;
 
 use super::principal_index::{SESSIONS_INFIX, index_names, is_principal_index, session_id_in};
-use super::{HashFields, KeyContent, SetMembers, Transaction, spring};
+use super::{HashFields, KeyContent, SetMembers, Transaction, spring, spring_writes};
 use crate::rules::KeyPrefixRules;
 
 /// How long the emptied session stays readable. A region that misses the event emits one at the session's old deadline.
@@ -60,7 +60,7 @@ impl EndedSpringSession {
     ) -> Option<Bytes> {
         let content = KeyContent::Hash(self.metadata.clone());
         // Under another rule, the key may already belong to a new login. Only an indexed repository has a trigger.
-        if !spring::is_final_logout(rules, &self.name, &content)
+        if !spring_writes::is_final_logout(rules, &self.name, &content)
             || keys.key_mut(&self.trigger).stored_status() == RedisKeyStatus::NoRecord
         {
             return None;

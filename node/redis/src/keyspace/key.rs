@@ -15,7 +15,6 @@ use sojourn_service::service::keys::{KeyRequestContext, RedisKeyStatus, RedisKey
 use super::content::{
     HashFields, KeyContent, KeyStorageFlags, ScoredMembers, SetMembers, stored_field_name_len,
 };
-use super::principal_index::IndexListing;
 use super::shards::CollectionKind;
 use super::spring;
 use crate::error::{CommandResult, WRONG_TYPE_ERROR, fail_with_reply};
@@ -90,6 +89,12 @@ pub(super) struct PendingKeyChanges {
     pub(super) login_before_rename: Option<Box<AuthState>>,
     /// Whether the content marks a session as logged out, so that no logout rule discards it.
     pub(super) completes_logout: bool,
+}
+
+/// Records that a transaction has added a session to a user's index.
+pub(super) struct IndexListing {
+    pub(super) user: String,
+    pub(super) is_imported: bool,
 }
 
 impl<'r> KeyInTransaction<'r> {

@@ -16,8 +16,8 @@ use super::content::KeyContent;
 use super::key::KeyInTransaction;
 use super::late_login::find_late_login;
 use super::principal_index::{has_indexed_login, is_indexed_login};
-use super::spring;
 use super::user::read_user_at;
+use super::{spring, spring_writes};
 use crate::rules::KeyPrefixRules;
 
 /// Returns the login for an update of `key` to `content`, or `None` if the stored one remains.
@@ -55,7 +55,7 @@ pub(super) fn login_for_new_generation(
     content: &KeyContent<'_>,
     cause: RedisKeyCreationCause,
 ) -> Option<AuthState> {
-    if spring::is_final_logout(rules, key.name, content) {
+    if spring_writes::is_final_logout(rules, key.name, content) {
         return None;
     }
     if let Some(login) = find_login_from_elsewhere(rules, key, content) {
@@ -142,7 +142,7 @@ fn find_written_user(
         return None;
     }
     // The previous user has left, even if the next one is not known yet.
-    if changes.awaits_index || spring::is_final_logout(rules, key.name, content) {
+    if changes.awaits_index || spring_writes::is_final_logout(rules, key.name, content) {
         return Some(String::new());
     }
     let paths = rules.user_paths(key.name, content);

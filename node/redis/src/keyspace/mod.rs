@@ -7,7 +7,7 @@
 //! | `plan` | Turns a key's changes into a write, or discards them under a logout rule. |
 //! | `json`, `principal`, `user` | Parse values to split JSON objects and to find the logged-in user. |
 //! | `shards` | Spreads a large collection over several records. |
-//! | `spring`, `principal_index`, `ended_spring_session` | Handle the logouts and indexes of Spring Session. |
+//! | `spring`, `spring_writes`, `principal_index`, `ended_spring_session` | Handle the logouts and indexes of Spring Session. |
 //! | `login`, `claims` | Build the login that a write records. |
 //! | `late_login` | Finds the user of a key that was stored before Sojourn could read it. |
 //! | `read_history` | Tracks a connection's reads for the `if_seen_absent` rule. |
@@ -28,6 +28,7 @@ mod principal_index;
 mod read_history;
 mod shards;
 mod spring;
+mod spring_writes;
 mod user;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,6 +57,8 @@ use self::shards::needs_placement;
 use super::error::{CommandResult, fail_with_reply};
 use super::protocol::Reply;
 
+/// The number of logical databases. `SELECT` numbers them from 0.
+pub(super) const DATABASE_COUNT: u32 = 16;
 /// The maximum total size of the values that one command or transaction may return, in bytes.
 const REPLY_BYTES_MAX: usize = 64 << 20;
 /// The maximum total size of the command arguments in one script or `MULTI` block, in bytes.

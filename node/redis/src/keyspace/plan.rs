@@ -22,7 +22,7 @@ use super::content::{
 use super::key::KeyInTransaction;
 use super::login::{login_for_emptied_key, login_for_new_generation, login_for_update};
 use super::read_history::RecentlyReadKeys;
-use super::spring;
+use super::{spring, spring_writes};
 use crate::rules::RulesSnapshot;
 use crate::usage::WriteSampler;
 
@@ -154,7 +154,7 @@ impl WritePlanner<'_> {
                 let logs_out = key.pending_changes.completes_logout
                     || key.stored_state.has_content
                         && !key.stored_state.is_logged_out_spring_session
-                        && spring::is_final_logout(&self.key_rules.prefixes, key.name, &content);
+                        && spring_writes::is_final_logout(&self.key_rules.prefixes, key.name, &content);
                 self.plan_content_write(key, content, leaves_tombstone || logs_out)
             }
             None if leaves_tombstone => {
@@ -228,7 +228,7 @@ impl WritePlanner<'_> {
             RedisKeyStatus::Deleted | RedisKeyStatus::InvalidatedByLogoutOrRotation
         );
         if let Some(content) = key.content()
-            && (is_logged_out || leaves_tombstone || spring::follows_logout(key))
+            && (is_logged_out || leaves_tombstone || spring_writes::follows_logout(key))
             && self.logout_rule_of_write(key, content) == WriteAfterDeleteRule::Never
         {
             return Some(WriteAfterDeleteRule::Never);

@@ -10,6 +10,7 @@ use memchr::memmem;
 use sojourn_model::internal::redis_login::INDEXED_METHOD;
 use sojourn_model::session::AuthState;
 
+use super::key::IndexListing;
 use super::principal::{StoredUser, read_user_from_value};
 use super::spring::SECURITY_CONTEXT_FIELD;
 use super::{KeyContent, KeyInTransaction, Transaction, read_user};
@@ -21,12 +22,6 @@ const INDEX_INFIXES: [&[u8]; 2] = [
     b":sessions:index:PRINCIPAL_NAME_INDEX_NAME:",
 ];
 pub(super) const SESSIONS_INFIX: &[u8] = b":sessions:";
-
-/// Records that a transaction has added a session to a user's index.
-pub(super) struct IndexListing {
-    user: String,
-    is_imported: bool,
-}
 
 /// Returns whether `name` is the index of one user's Spring sessions.
 pub fn is_principal_index(name: &[u8]) -> bool {

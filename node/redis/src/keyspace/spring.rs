@@ -6,14 +6,9 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use std::ops::Range;
-
 use memchr::memmem;
-use sojourn_config::WriteAfterDeleteRule;
-use sojourn_model::session::RedisKeyGeneration;
 
-use super::{Encoding, HashFields, KeyContent, KeyInTransaction};
-use crate::rules::KeyPrefixRules;
+use super::{Encoding, HashFields, KeyContent};
 
 pub(super) const SECURITY_CONTEXT_FIELD: &[u8] = b"sessionAttr:SPRING_SECURITY_CONTEXT";
 const TIMEOUT_FIELD: &[u8] = b"maxInactiveInterval";
@@ -22,12 +17,8 @@ const METADATA_FIELDS: [&[u8]; 3] = [b"creationTime", b"lastAccessedTime", TIMEO
 const SERIALIZED_ZERO: &[u8] =
     b"\xac\xed\x00\x05sr\x00\x11java.lang.Integer\x12\xe2\xa0\xa4\xf7\x81\x87\x38\x02\x00\x01\
     I\x00\x05valuexr\x00\x10java.lang.Number\x86\xac\x95\x1d\x0b\x94\xe0\x8b\x02\x00\x00xp\x00\x00\x00\x00";
-/// Spring needs the session to process its expiration, and keeps that for only five more minutes.
-const EXPIRATION_ABANDONED_AFTER_MS: u64 = 3_600_000;
-/// A lower score is not a time in milliseconds since 2001, so Spring did not write it.
-const EXPIRATION_MS_MIN: f64 = 1e12;
 
-fn is_session_name(name: &[u8]) -> bool {
+pub(super) fn is_session_name(name: &[u8]) -> bool {
     memmem::find(name, b":sessions:").is_some()
 }
 
@@ -55,11 +46,6 @@ pub(super) fn is_logged_out_session(name: &[u8], content: &KeyContent<'_>) -> bo
     fields.get(TIMEOUT_FIELD).is_some_and(|value| is_logout_field(name, TIMEOUT_FIELD, value))
 }
 
-/// Returns whether `content` is such a logout, and the key's rule makes it final.
-pub(super) fn is_final_logout(rules: &KeyPrefixRules, name: &[u8], content: &KeyContent<'_>) -> bool {
-    is_logged_out_session(name, content) && rules.logout_rule(name, content) == WriteAfterDeleteRule::Never
-}
-
 /// Returns what such a logout would leave of a session, without its attributes. Returns `None` if the session uses neither
 /// Java serialization nor JSON.
 pub(super) fn logged_out_fields(fields: &HashFields<'_>) -> Option<HashFields<'static>> {
@@ -79,17 +65,6 @@ pub(crate) fn is_logout_field(name: &[u8], field: &[u8], value: &[u8]) -> bool {
     field == TIMEOUT_FIELD && matches!(value, b"0" | SERIALIZED_ZERO) && is_session_name(name)
 }
 
-/// Returns whether the transaction writes to a session that was logged out without a delete, and that is either
-/// still readable or has expired since.
-pub(super) fn follows_logout(key: &KeyInTransaction<'_>) -> bool {
-    let stored = &key.stored_state;
-    let has_expired_since = !stored.has_content
-        && stored.generation.was_deleted_since(RedisKeyGeneration::NONE)
-        && matches!(key.content(), Some(KeyContent::Hash(_)))
-        && is_session_name(key.name);
-    key.pending_changes.is_content_written && (stored.is_logged_out_spring_session || has_expired_since)
-}
-
 /// Returns whether `name` is the empty key whose `expired` event ends a session.
 pub(crate) fn is_expiry_trigger(name: &[u8]) -> bool {
     memmem::find(name, b":sessions:expires:").is_some()
@@ -99,17 +74,5 @@ pub(crate) fn is_expiry_trigger(name: &[u8]) -> bool {
 pub(crate) fn is_expiration_set(name: &[u8]) -> bool {
     name.split_last_chunk::<13>().is_some_and(|(head, unix_ms)| {
         head.ends_with(b":expirations:") && unix_ms.iter().all(u8::is_ascii_digit)
-    })
-}
-
-/// If `key` is the sorted set of expirations and Spring is saving a session, returns the scores of the entries that
-/// Spring will never remove. It leaves one behind after each global logout, and the reactive repository of version 3.5
-/// does at each login. They would eventually fill the set.
-pub(super) fn abandoned_expirations(key: &KeyInTransaction<'_>) -> Option<Range<f64>> {
-    let is_save = key.name.ends_with(b":sessions:expirations")
-        && matches!(key.content(), Some(KeyContent::SortedSet(_)))
-        && key.pending_changes.changed_fields_or_members.len() == 1;
-    is_save.then(|| {
-        EXPIRATION_MS_MIN..key.request_context.now_ms.saturating_sub(EXPIRATION_ABANDONED_AFTER_MS) as f64
     })
 }

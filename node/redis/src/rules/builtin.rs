@@ -8,35 +8,8 @@
 
 use sojourn_config::WriteAfterDeleteRule;
 
-use super::{key_format, signature};
+use super::{SessionLibrary, key_format, signature};
 use crate::keyspace::{Encoding, KeyContent};
-
-/// A web session library whose Redis keys Sojourn recognizes without configuration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum SessionLibrary {
-    Aiohttp,
-    AspNetTicketStore,
-    BetterAuth,
-    Django,
-    /// The Node.js libraries express-session and @fastify/session, which use the same Redis stores.
-    Express,
-    Fiber,
-    Flask,
-    /// Flask-Session up to 0.5, and Quart-Session.
-    FlaskWithUuid,
-    Koa,
-    Laravel,
-    Magento,
-    MediaWiki,
-    /// PHP's own sessions, through phpredis or another handler.
-    Php,
-    /// The Redis session stores of the Ruby frameworks Rack and Rails.
-    Rack,
-    GoScs,
-    Spring,
-    Starsessions,
-    Symfony,
-}
 
 impl SessionLibrary {
     /// Identifies the session library that wrote a key.
@@ -65,29 +38,5 @@ impl SessionLibrary {
         };
         (key_format::find(name).is_some_and(is_php) || has_php_value())
             && Self::recognize(name, content).is_some_and(is_php)
-    }
-
-    pub(crate) fn logout_rule(self) -> WriteAfterDeleteRule {
-        match self {
-            // These libraries generate a new ID when the cookie's session is missing, so only a stale request
-            // writes a deleted key.
-            Self::Aiohttp
-            | Self::AspNetTicketStore
-            | Self::BetterAuth
-            | Self::Django
-            | Self::Express
-            | Self::Flask
-            | Self::Koa
-            | Self::Rack
-            | Self::GoScs
-            | Self::Spring => WriteAfterDeleteRule::Never,
-            // These libraries can reuse the cookie's ID. A PHP request has its own connection, so that
-            // connection's reads reveal whether a write is stale.
-            Self::Laravel | Self::Magento | Self::MediaWiki | Self::Php | Self::Symfony => {
-                WriteAfterDeleteRule::IfSeenAbsent
-            }
-            // These can reuse it over pooled connections, where a new login is indistinguishable from a stale write.
-            Self::Fiber | Self::FlaskWithUuid | Self::Starsessions => WriteAfterDeleteRule::Always,
-        }
     }
 }

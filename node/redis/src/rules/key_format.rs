@@ -2,11 +2,11 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use super::builtin::SessionLibrary;
 use super::id_format::{
     UUID_LEN, contains_subslice, ends_with_id, has_id_format, is_base64url, is_lower_alphanumeric,
     is_lower_hex, is_uuid, split_off_suffix,
 };
+use super::session_library::SessionLibrary;
 
 /// The content of a key is searched for a signature only if its name ends with an ID of this length.
 const SESSION_ID_LEN_MIN: usize = 20;

@@ -12,14 +12,15 @@ mod current;
 pub(crate) mod families;
 mod id_format;
 mod key_format;
+mod session_library;
 mod signature;
 #[cfg(test)]
 mod tests;
 mod user_paths;
 
-pub(crate) use self::builtin::SessionLibrary;
 pub(crate) use self::current::{CurrentRules, RulesSnapshot};
 pub(crate) use self::key_format::is_cached_session;
+pub(crate) use self::session_library::SessionLibrary;
 
 use std::collections::BTreeMap;
 

@@ -4,12 +4,12 @@
 
 use memchr::memmem;
 
-use super::builtin::SessionLibrary;
 use super::id_format::{
     UUID_LEN, contains_subslice, ends_with_id, is_base64url, is_lower_alphanumeric, is_lower_hex, is_uuid,
     split_off_suffix,
 };
 use super::key_format::{ends_with_laravel_id, ends_with_session_id};
+use super::session_library::SessionLibrary;
 use crate::keyspace::{Encoding, HashFields, KeyContent, is_spring_session};
 
 /// How many bytes at the start of a value are searched for a signature that must be near it.

@@ -2,8 +2,8 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use super::builtin::SessionLibrary;
 use super::key_format::{EXPRESS_KEY_PREFIX, FLASK_KEY_PREFIX};
+use super::session_library::SessionLibrary;
 use crate::keyspace::FIBER_USER_PATHS;
 
 /// The members that identify a user object in an Express session, in order of preference.

@@ -6,28 +6,23 @@
 mod queue;
 #[cfg(test)]
 mod tests;
+mod worker;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::join_all;
 use parking_lot::Mutex;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_config::WriteAfterDeleteRule;
 use sojourn_model::session::RedisKeyGeneration;
 use sojourn_model::session::hlc::timestamp_from_wall_ms;
 use sojourn_service::service::RequestPermit;
-use sojourn_service::service::keys::RedisKeyAccessMode;
 use tokio::sync::Notify;
 
 use self::queue::{Logout, Queue};
-use crate::client::{ClientContext, SharedServerState, WatchedKeyVersions};
-use crate::keyspace::{KeyContent, Transaction};
+pub(super) use self::worker::complete_logouts;
+use crate::keyspace::KeyContent;
 use crate::rules::KeyPrefixRules;
-
-const RETRY_DELAY: Duration = Duration::from_millis(100);
-const CONCURRENT_DELETES_MAX: usize = 32;
 
 #[derive(Default)]
 pub(super) struct UnfinishedLogouts {
@@ -51,22 +46,19 @@ impl UnfinishedLogouts {
     /// Takes over a logout that has ended with `failure`. Returns the failure for the client.
     pub(super) fn adopt(
         &self,
-        context: &ClientContext,
+        rules: &KeyPrefixRules,
+        database: u32,
         permit: &RequestPermit<'_>,
         names: &[Bytes],
         received_at_ms: u64,
         failure: Failure,
     ) -> Failure {
-        let rules = context.server_state.key_rules.load();
-        let names: Vec<&[u8]> = names
-            .iter()
-            .map(|name| &name[..])
-            .filter(|name| rules.prefixes.may_have_logout_rule(name))
-            .collect();
+        let names: Vec<&[u8]> =
+            names.iter().map(|name| &name[..]).filter(|name| rules.may_have_logout_rule(name)).collect();
         if names.is_empty() || !matches!(failure.reason(), Reason::TimedOut | Reason::NoReplica) {
             return failure;
         }
-        if !self.add(context, permit, &names, received_at_ms) {
+        if !self.add(database, permit, &names, received_at_ms) {
             return failure;
         }
         Failure::new(
@@ -78,47 +70,21 @@ impl UnfinishedLogouts {
     /// Deletes sessions that contain a login which the session limit has rejected.
     pub(super) fn add_rejected_logins(
         &self,
-        context: &ClientContext,
+        database: u32,
         permit: &RequestPermit<'_>,
         names: &[Bytes],
+        now_ms: u64,
     ) {
         let names: Vec<&[u8]> = names.iter().map(|name| &name[..]).collect();
-        self.add(context, permit, &names, context.server_state.env.clock.wall_ms());
+        self.add(database, permit, &names, now_ms);
     }
 
     /// Returns whether the keys fit in the queue.
-    fn add(
-        &self,
-        context: &ClientContext,
-        permit: &RequestPermit<'_>,
-        names: &[&[u8]],
-        received_at_ms: u64,
-    ) -> bool {
-        let client =
-            Arc::new(Client { permit: permit.for_continuation(), database: context.selected_database });
+    fn add(&self, database: u32, permit: &RequestPermit<'_>, names: &[&[u8]], received_at_ms: u64) -> bool {
+        let client = Arc::new(Client { permit: permit.for_continuation(), database });
         let fits = self.queue.lock().add(&client, names, received_at_ms);
         self.added.notify_one();
         fits
-    }
-}
-
-pub(super) async fn complete_logouts(shared: Arc<SharedServerState>) {
-    let UnfinishedLogouts { queue, added } = &shared.unfinished_logouts;
-    loop {
-        let logouts = queue.lock().take_oldest(CONCURRENT_DELETES_MAX);
-        if logouts.is_empty() {
-            added.notified().await;
-            continue;
-        }
-        let attempts = logouts.into_iter().map(|logout| async {
-            let outcome = logout.delete_session(&shared).await.map_err(|failure| failure.reason());
-            queue.lock().finish_attempt(logout, outcome, shared.env.clock.wall_ms())
-        });
-        if join_all(attempts).await.contains(&true) {
-            tokio::time::sleep(RETRY_DELAY).await;
-        } else {
-            tokio::task::yield_now().await;
-        }
     }
 }
 
@@ -142,31 +108,5 @@ impl<C> Logout<C> {
             }
             _ => true,
         }
-    }
-}
-
-impl Logout<Arc<Client>> {
-    async fn delete_session(&self, shared: &Arc<SharedServerState>) -> Result<(), Failure> {
-        let Client { permit, database } = &*self.client;
-        let context = ClientContext::new(shared.clone(), permit.caller().clone()).with_database(*database);
-        let delete = |keys: &mut Transaction<'_>| {
-            let key = keys.key_mut(&self.name);
-            let stored = StoredKey {
-                content: key.content(),
-                generation: key.stored_generation(),
-                created_at_ms: key.created_at_ms(),
-            };
-            if self.applies_to(&stored, &shared.key_rules.load().prefixes) {
-                key.delete();
-            }
-            Ok(())
-        };
-        let access =
-            RedisKeyAccessMode { may_write: true, needs_cross_region_lookup: false, needs_locks: false };
-        let watched = WatchedKeyVersions::new();
-        context
-            .try_transaction(permit, vec![self.name.clone()], (access, None), &watched, delete)
-            .await
-            .map(drop)
     }
 }

@@ -3,32 +3,17 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use super::observed::{Source, Usage};
 use super::prefixes::FamilyAssessment;
 use super::report::Severity::{Notice, Problem};
 use super::report::{Cause, LibraryReport, UsageFinding, UsageReport};
 use super::rule_command::build_rule_command;
-use crate::rules::families::{Compatibility, FamilyTable, LIBRARIES, Property};
+use crate::rules::families::{Compatibility, LIBRARIES, Property};
 
 /// The commands that Sojourn rejects only for prefixes that are not listed.
 pub(super) const LISTING_COMMANDS: [&str; 2] = ["keys", "scan"];
-
-/// Where the usage was observed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Source {
-    Redis,
-    /// One node, which sees only the keys that it owns, or the sum of all nodes.
-    Sojourn,
-}
-
-/// The keys and commands that applications use.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Usage {
-    pub(super) families: FamilyTable,
-    /// The calls of unsupported commands, and of listings that Sojourn has rejected or may reject.
-    pub(super) commands: BTreeMap<String, u64>,
-}
 
 pub(super) struct Assessment {
     pub(super) report: UsageReport,

@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sojourn_base::env::Rng;
 use sojourn_replication::PubSubBroadcast;
 use sojourn_service::access::Role;
 use tokio::sync::mpsc;
 
-use super::assessment::{Source, Usage, assess};
+use super::assessment::assess;
+use super::observed::{Source, Usage};
 use crate::client::{ClientContext, SharedServerState};
 use crate::error::{CommandResult, fail_with_reply};
 use crate::rules::families::{Family, FamilyCounts, add_counts};
@@ -34,15 +34,6 @@ struct NodeUsage {
     families: Vec<(Family, FamilyCounts)>,
     dropped_key_count: u64,
     commands: BTreeMap<String, u64>,
-}
-
-/// The state of this node's requests, of which one runs at a time.
-#[derive(Default)]
-pub(crate) struct UsageGathering {
-    /// The monotonic time before which no request may start.
-    next_request_at: tokio::sync::Mutex<Duration>,
-    /// The channel of the latest request, and where its responses go.
-    pending: Mutex<Option<(Bytes, mpsc::Sender<Bytes>)>>,
 }
 
 impl SharedServerState {

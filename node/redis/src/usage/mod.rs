@@ -6,7 +6,8 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `survey`, `sampler` | Collect usage, in the CLI and on a node. |
-//! | `gathering` | Adds up the usage of all nodes for `INFO usage`. |
+//! | `observed` | Defines what they collect. |
+//! | `gathering`, `gathering_state` | Add up the usage of all nodes for `INFO usage`. |
 //! | `assessment`, `prefixes`, `rule_command` | Turn usage into findings. They are pure. |
 //! | `report` | Defines the JSON output. |
 //!
@@ -15,6 +16,8 @@
 
 mod assessment;
 mod gathering;
+mod gathering_state;
+mod observed;
 mod prefixes;
 mod report;
 mod rule_command;
@@ -23,7 +26,7 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::gathering::UsageGathering;
+pub(crate) use self::gathering_state::UsageGathering;
 pub use self::report::{
     Cause, LibraryReport, LogoutVerdict, PrefixReport, Severity, UsageFinding, UsageReport, UserVerdict,
 };

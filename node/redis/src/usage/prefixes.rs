@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::assessment::{Source, Usage};
+use super::observed::{Source, Usage};
 use super::report::Severity::{Notice, Problem};
 use super::report::{Cause, LogoutVerdict, PrefixReport, Severity, UsageFinding, UserVerdict};
 use super::rule_command::build_rule_command;

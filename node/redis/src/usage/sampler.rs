@@ -7,7 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use sojourn_base::telemetry::RedisCounters;
 
-use super::assessment::{LISTING_COMMANDS, Source, Usage, assess};
+use super::assessment::{LISTING_COMMANDS, assess};
+use super::observed::{Source, Usage};
 use super::report::UsageFinding;
 use crate::keyspace::KeyContent;
 use crate::rules::families::{FamilyTable, ObservedKey, classify};

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use sojourn_config::RedisKeyPrefixConfig;
 use sojourn_service::internal::RedisRule;
 
-use super::assessment::{LISTING_COMMANDS, Source, Usage, assess};
+use super::assessment::{LISTING_COMMANDS, assess};
+use super::observed::{Source, Usage};
 use super::report::UsageReport;
 use crate::internal::is_command_supported;
 use crate::keyspace::KeyContent;

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use super::document::{Node, Value};
-use super::{StoredUser, spring_security};
+use super::{StoredUser, spring_classes};
 
 /// The number of fields, including those of wrapped objects, beyond which a principal is ambiguous.
 const FIELDS_MAX: usize = 1_024;
@@ -40,7 +40,7 @@ pub(super) fn infer(principal: Value<'_>) -> StoredUser {
         if field_count > FIELDS_MAX || FEDERATED_FIELDS.iter().any(|name| object.field(name).is_some()) {
             return StoredUser::Ambiguous;
         }
-        if let Some(name) = spring_security::find_known_name(object) {
+        if let Some(name) = spring_classes::find_known_name(object) {
             usernames.push(name);
             continue;
         }

@@ -20,9 +20,11 @@ mod marshal;
 mod msgpack;
 mod notation;
 mod oidc;
+mod path;
 mod php;
 mod pickle;
 mod rails_cache;
+mod spring_classes;
 mod spring_security;
 mod symfony;
 #[cfg(test)]

@@ -6,7 +6,7 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use super::document::{Depth, Value};
-use super::{StoredUser, lookup, php};
+use super::{StoredUser, path, php};
 
 const IN_MEMORY_USER_CLASS: &[u8] = br"Symfony\Component\Security\Core\User\InMemoryUser";
 
@@ -20,9 +20,9 @@ pub(super) fn read_user(token: Value<'_>, fields: &[String]) -> StoredUser {
     let Some((document, root)) = token.text().and_then(php::parse) else { return StoredUser::Unreadable };
     match find_user(document.get(root), Depth::ROOT) {
         None => StoredUser::Unreadable,
-        Some(user) if !fields.is_empty() => lookup::find_field_of_user(user, fields),
-        Some(user) if user.class() == IN_MEMORY_USER_CLASS => lookup::find_field_of_user(user, &["username"]),
-        Some(user) => lookup::find_field_of_user(user, &["id"]),
+        Some(user) if !fields.is_empty() => path::find_field_of_user(user, fields),
+        Some(user) if user.class() == IN_MEMORY_USER_CLASS => path::find_field_of_user(user, &["username"]),
+        Some(user) => path::find_field_of_user(user, &["id"]),
     }
 }
 

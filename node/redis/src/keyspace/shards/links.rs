@@ -13,37 +13,11 @@ use sojourn_model::session::{DecodeLimits, SessionView};
 use sojourn_service::internal::shards::BRANCHES_SET;
 use sojourn_service::service::keys::RedisKeyView;
 
-use super::record::{Branch, Shard};
+use super::record::{Branch, Link, Shard};
 use super::{ShardId, Shards};
 
 /// The number of vacant shards from which a command's reads are worth a cleanup.
 const VACANT_SHARDS_MIN: usize = 8;
-
-/// What a parent stores about a child. The child is attached unless it has a detachment and no attachment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Link {
-    child: u128,
-    /// Makes each attachment unique. `None` for the detachment.
-    attached_ms: Option<u64>,
-}
-
-impl Link {
-    /// Links share a set with the branches, which have another length.
-    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (child, rest) = bytes.split_first_chunk()?;
-        let attached_ms =
-            if rest.is_empty() { None } else { Some(u64::from_be_bytes(rest.try_into().ok()?)) };
-        Some(Self { child: u128::from_be_bytes(*child), attached_ms })
-    }
-
-    pub(super) fn encode(self) -> Bytes {
-        self.child
-            .to_be_bytes()
-            .into_iter()
-            .chain(self.attached_ms.into_iter().flat_map(u64::to_be_bytes))
-            .collect()
-    }
-}
 
 /// A shard that this region has found vacant.
 pub(crate) struct VacantChild {
@@ -161,15 +135,6 @@ mod tests {
     use super::*;
 
     proptest! {
-        #[test]
-        fn fuzz_decoded_link_encodes_to_its_input_and_is_no_branch(
-            input in proptest::collection::vec(any::<u8>(), 14..27),
-        ) {
-            let link = Link::decode(&input);
-            prop_assert_eq!(link.is_some(), [16, 24].contains(&input.len()));
-            prop_assert!(link.is_none_or(|link| link.encode() == input && Branch::decode(&input).is_none()));
-        }
-
         #[test]
         fn branch_lists_exactly_its_attached_children(
             links in proptest::collection::vec((0..48_u128, any::<Option<u64>>()), 0..40),

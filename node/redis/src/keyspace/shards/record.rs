@@ -11,8 +11,6 @@ use sojourn_service::internal::shards::{BRANCHES_SET, SCORED_MEMBERS_SET};
 use sojourn_service::service::keys::REDIS_SET_STORAGE_NAME;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::links::Link;
-
 const SHARDS_PER_BRANCH: u8 = 16;
 const SHARD_NAME_PREFIX: &[u8] = b"\xffsojourn:shard:";
 /// A scored entry ends with the time of its write and its score.
@@ -83,6 +81,32 @@ impl Branch {
     pub(super) fn child_for(self, member: &[u8]) -> ShardId {
         let digit = xxh3_64_with_seed(member, self.id as u64) % u64::from(SHARDS_PER_BRANCH);
         ShardId::Child(self.id ^ u128::from(digit))
+    }
+}
+
+/// What a parent stores about a child. The child is attached unless it has a detachment and no attachment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Link {
+    pub(super) child: u128,
+    /// Makes each attachment unique. `None` for the detachment.
+    pub(super) attached_ms: Option<u64>,
+}
+
+impl Link {
+    /// Links share a set with the branches, which have another length.
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (child, rest) = bytes.split_first_chunk()?;
+        let attached_ms =
+            if rest.is_empty() { None } else { Some(u64::from_be_bytes(rest.try_into().ok()?)) };
+        Some(Self { child: u128::from_be_bytes(*child), attached_ms })
+    }
+
+    pub(super) fn encode(self) -> Bytes {
+        self.child
+            .to_be_bytes()
+            .into_iter()
+            .chain(self.attached_ms.into_iter().flat_map(u64::to_be_bytes))
+            .collect()
     }
 }
 
@@ -218,6 +242,15 @@ mod tests {
     use super::*;
 
     proptest! {
+        #[test]
+        fn fuzz_decoded_link_encodes_to_its_input_and_is_no_branch(
+            input in vec(any::<u8>(), 14..27),
+        ) {
+            let link = Link::decode(&input);
+            prop_assert_eq!(link.is_some(), [16, 24].contains(&input.len()));
+            prop_assert!(link.is_none_or(|link| link.encode() == input && Branch::decode(&input).is_none()));
+        }
+
         #[test]
         fn fuzz_decoded_entries_and_branches_encode_to_their_input(input in vec(any::<u8>(), 0..40)) {
             let input = Bytes::from(input);

@@ -21,7 +21,7 @@ use super::record::{Branch, Shard, read_sets};
 use super::{CollectionKind, Entry, ShardId, Shards};
 use crate::error::{CommandResult, fail_with_reply};
 use crate::keyspace::plan::stored_code_of;
-use crate::keyspace::{KeyContent, KeyInTransaction, WritePlanner, spring};
+use crate::keyspace::{KeyContent, KeyInTransaction, WritePlanner, spring_writes};
 
 /// The number of members at which a record gets a branch.
 const MEMBERS_BEFORE_BRANCHING: usize = 128;
@@ -141,7 +141,7 @@ impl Shards {
                     MEMBERS_BEFORE_BRANCHING
                 };
                 if shard.entries.len() >= MEMBERS_BEFORE_BRANCHING
-                    && let Some(abandoned) = spring::abandoned_expirations(key)
+                    && let Some(abandoned) = spring_writes::abandoned_expirations(key)
                 {
                     placement.abandoned_expirations += Arc::make_mut(&mut shard.entries)
                         .extract_if(.., |entry| abandoned.contains(&entry.score()))

@@ -9,15 +9,15 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use sojourn_model::session::ReplicaId;
 
-use super::arguments::{escape_for_error_message, uppercase_keyword, wrong_arity_error};
+use super::Connection;
 use crate::address::HostPort;
-use crate::connection::Connection;
+use crate::commands::{escape_for_error_message, uppercase_keyword, wrong_arity_error};
 use crate::error::{CommandResult, LOADING_ERROR, fail_with_reply};
 use crate::protocol::Reply;
 
 /// What a connection has asked this sentinel.
 #[derive(Default)]
-pub(crate) struct SentinelHistory {
+pub(super) struct SentinelHistory {
     named_master: Option<ReplicaId>,
     has_listed_sentinels: bool,
 }
@@ -68,7 +68,7 @@ impl Connection {
 
     fn choose_master(&mut self) -> HostPort {
         let shared = &self.client_context.server_state;
-        let assigned = self.client_host().and_then(|host| shared.neighbors.sentinels.lock().master_of(host));
+        let assigned = self.client_host().and_then(|host| shared.sentinels.lock().master_of(host));
         if let Some(master) = assigned
             && let Some(address) = shared.other_sentinels(&self.advertised_address).remove(&master)
         {
@@ -88,7 +88,7 @@ impl Connection {
         let shared = &self.client_context.server_state;
         // A client that cannot reach another node asks again on new connections, which must not prolong the referral.
         if is_polling || Some(master) == shared.verdicts.borrow().region.local_replica {
-            shared.neighbors.sentinels.lock().assign_master(host, master, shared.env.clock.monotonic());
+            shared.sentinels.lock().assign_master(host, master, shared.env.clock.monotonic());
             shared.pubsub_broker.report_news();
         }
     }

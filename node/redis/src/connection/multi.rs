@@ -10,9 +10,9 @@ use bytes::Bytes;
 use sojourn_service::access::Role;
 use sojourn_service::internal::Method;
 
-use super::{Args, AtomicBlock, Command, CommandKind, QueuedCommand};
+use super::Connection;
 use crate::client::{ClientContext, WatchedKeyVersions};
-use crate::connection::Connection;
+use crate::commands::{Args, AtomicBlock, Command, CommandKind, QueuedCommand};
 use crate::error::{CommandResult, fail_with_reply, find_unsupported_error};
 use crate::keyspace::check_reply_size;
 use crate::protocol::Reply;
@@ -25,7 +25,7 @@ const WATCHED_KEY_OVERHEAD_BYTES: usize = 96;
 
 /// A connection's `MULTI` and `WATCH` state: its queued commands and its watched keys.
 #[derive(Default)]
-pub(crate) struct MultiExecState {
+pub(super) struct MultiExecState {
     command_queue: Option<CommandQueue>,
     /// The keys that the client has passed to `WATCH`, with their versions at that time, by database number.
     watched_keys_by_database: BTreeMap<u32, WatchedKeyVersions>,
@@ -40,30 +40,30 @@ struct CommandQueue {
 }
 
 impl MultiExecState {
-    pub(crate) fn is_in_multi_block(&self) -> bool {
+    pub(super) fn is_in_multi_block(&self) -> bool {
         self.command_queue.is_some()
     }
 
     /// Returns the commands that `EXEC` would now run unconditionally.
-    pub(crate) fn unconditional_commands(&self) -> Option<&[QueuedCommand]> {
+    pub(super) fn unconditional_commands(&self) -> Option<&[QueuedCommand]> {
         let queue = self.command_queue.as_ref()?;
         (!queue.has_rejected_command && self.watched_keys_by_database.is_empty()).then_some(&queue.commands)
     }
 
-    pub(crate) fn unwatch_all_keys(&mut self) {
+    pub(super) fn unwatch_all_keys(&mut self) {
         self.watched_keys_by_database.clear();
         self.watched_key_bytes = 0;
     }
 
     /// Returns the memory that the queued commands and the watched keys use, in bytes.
-    pub(crate) fn memory_bytes(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         self.command_queue.as_ref().map_or(0, |queue| queue.total_bytes) + self.watched_key_bytes
     }
 
     /// Handles a command that was rejected before it could be queued, and returns its error reply. An open
     /// `MULTI` block is marked so that `EXEC` fails. If the rejected command is `EXEC` itself, the block is
     /// discarded.
-    pub(crate) fn reject_command(&mut self, args: Args<'_>, error: Reply) -> Reply {
+    pub(super) fn reject_command(&mut self, args: Args<'_>, error: Reply) -> Reply {
         let is_exec = args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"exec"));
         match (&error, &mut self.command_queue) {
             (Reply::Error(message), queue) if is_exec => {
@@ -83,7 +83,7 @@ impl MultiExecState {
         }
     }
 
-    pub(crate) fn enqueue_command(
+    pub(super) fn enqueue_command(
         &mut self,
         client: &ClientContext,
         command: Command,
@@ -117,7 +117,7 @@ impl MultiExecState {
 }
 
 impl Connection {
-    pub(crate) async fn run_transaction_control_command(
+    pub(super) async fn run_transaction_control_command(
         &mut self,
         name: &str,
         parts: &[Bytes],
@@ -256,7 +256,7 @@ impl Connection {
     }
 
     /// Runs one command as its own transaction.
-    pub(crate) async fn run_as_transaction(&mut self, command: Command, parts: &[Bytes]) -> CommandResult {
+    pub(super) async fn run_as_transaction(&mut self, command: Command, parts: &[Bytes]) -> CommandResult {
         let replies = self
             .run_atomically(
                 command.name_for_audit_log(),

@@ -6,16 +6,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sojourn_config::RedisConfig;
 
-use super::arguments::{escape_for_error_message, parse_integer, uppercase_keyword, wrong_arity_error};
-use super::introspection;
+use super::Connection;
 use crate::channels::{GLOB_MATCH_STEPS_MAX, glob_matches};
-use crate::client::DATABASE_COUNT;
-use crate::connection::Connection;
+use crate::commands::{
+    REDIS_VERSION, escape_for_error_message, parse_integer, run_command_introspection, run_stateless_command,
+    uppercase_keyword,
+};
 use crate::error::{CommandResult, SYNTAX_ERROR, fail_with_reply};
+use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::{ProtocolVersion, Reply};
-
-/// The Redis version that the server reports. Clients use it to decide which commands are available.
-pub(super) const REDIS_VERSION: &str = "7.0.0";
 
 const CLIENT_NAME_BYTES_MAX: usize = 4 << 10;
 
@@ -25,7 +24,7 @@ const KEYSPACE_EVENTS_SETTING: &str = "NOTIFY-KEYSPACE-EVENTS";
 impl Connection {
     /// Runs a connection or server command, such as `AUTH` or `CONFIG`. `parts` contains the arguments
     /// without the command name. The caller has already checked the number of arguments.
-    pub(crate) async fn run_connection_command(&mut self, name: &str, parts: &[Bytes]) -> CommandResult {
+    pub(super) async fn run_connection_command(&mut self, name: &str, parts: &[Bytes]) -> CommandResult {
         // Health checks use `PING` and `ROLE`, so both must fail while the node is not ready.
         if matches!(name, "ping" | "role") {
             self.client_context.server_state.check_ready()?;
@@ -52,7 +51,7 @@ impl Connection {
             }
             ("client", [action, rest @ ..]) => self.run_client_command(&uppercase_keyword(action), rest),
             ("sentinel", [action, rest @ ..]) => self.run_sentinel_command(action, rest),
-            ("command", _) => introspection::run_command_introspection(parts),
+            ("command", _) => run_command_introspection(parts),
             ("config", [action, names @ ..]) if uppercase_keyword(action) == "GET" => {
                 Ok(config_get_reply(&self.client_context.server_state.config, names))
             }
@@ -168,19 +167,4 @@ fn config_get_reply(config: &RedisConfig, patterns: &[Bytes]) -> Reply {
 
 fn unknown_subcommand_message(command: &str, action: &[u8]) -> String {
     format!("ERR unknown subcommand '{}' for {command}", escape_for_error_message(action))
-}
-
-/// Runs `PING`, `ECHO` or `TIME`, and returns `None` for any other command. These commands need no connection
-/// state, so scripts can call them too.
-pub(super) fn run_stateless_command(name: &str, parts: &[Bytes], now_ms: u64) -> Option<CommandResult> {
-    Some(match (name, parts) {
-        ("ping", []) => Ok(Reply::simple_string("PONG")),
-        ("ping" | "echo", [message]) => Ok(Reply::BulkString(message.clone())),
-        ("ping", _) => wrong_arity_error(name),
-        ("time", _) => {
-            let time = [now_ms / 1_000, now_ms % 1_000 * 1_000];
-            Ok(Reply::Array(time.map(|part| Reply::bulk(part.to_string())).into()))
-        }
-        _ => return None,
-    })
 }
