@@ -33,7 +33,7 @@ pub(crate) async fn wait_for_disk_recovery(
     failed.cancelled().await;
     tracing::error!("a disk write failed; the node will restart itself when the disk recovers");
     while let Some(engine) = engine.get()
-        && let Err(error) = engine.save_log().await
+        && let Err(error) = engine.maintenance().save_log().await
     {
         tracing::debug!(%error, "cannot save the latest writes yet");
         tokio::time::sleep(LOG_RETRY_INTERVAL).await;

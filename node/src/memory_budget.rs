@@ -131,15 +131,15 @@ impl MemoryBudget {
                 continue;
             };
             let is_exhausted = resident_bytes + HEADROOM_BYTES_MIN / 3 > self.process_bytes;
-            engine.set_index_memory(self.index_bytes_max() as u64, is_exhausted);
-            let limit = engine.cache_limit_bytes();
-            let next_limit = controller.next_limit(limit, engine.cache_bytes(), resident_bytes);
+            engine.monitor().set_index_memory(self.index_bytes_max() as u64, is_exhausted);
+            let limit = engine.maintenance().cache_limit_bytes();
+            let next_limit = controller.next_limit(limit, engine.maintenance().cache_bytes(), resident_bytes);
             if limit.min(next_limit) < engine.config().cache_bytes_max() {
                 let engine = engine.clone();
                 // Evicting many records takes too long for a worker thread. This fails only at shutdown.
                 let _ = tokio::task::spawn_blocking(move || {
-                    engine.set_cache_limit_bytes(next_limit);
-                    engine.evict_ahead();
+                    engine.maintenance().set_cache_limit_bytes(next_limit);
+                    engine.maintenance().evict_ahead();
                 })
                 .await;
             }

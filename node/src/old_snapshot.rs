@@ -10,7 +10,7 @@ use crate::run_error::RunError;
 /// that on disk, and keeps the node out of Raft elections until it has caught up. Returns only if the node
 /// must stop or restart.
 pub(crate) async fn watch_for_disk_rollback(engine: &Engine, members: &MembershipHandle) -> RunError {
-    let mut rollbacks = engine.subscribe_disk_rollbacks();
+    let mut rollbacks = engine.maintenance().subscribe_disk_rollbacks();
     loop {
         let detected = *rollbacks.borrow_and_update();
         if let Some(rollback) = detected {
@@ -22,7 +22,7 @@ pub(crate) async fn watch_for_disk_rollback(engine: &Engine, members: &Membershi
             // The Raft log was rolled back too, so this node must stay out of elections until it has the
             // committed entries again.
             members.avoid_elections_until_caught_up();
-            if let Err(error) = engine.record_start_from_old_snapshot(rollback).await {
+            if let Err(error) = engine.maintenance().record_start_from_old_snapshot(rollback).await {
                 return error.into();
             }
             if rollback != RollbackAction::CatchUpFromPeers {

@@ -207,8 +207,8 @@ pub(crate) async fn run_with_resources(
         // Raft may notice a disk failure first. Report it to the engine, which would otherwise keep
         // acknowledging buffered writes until its own next disk access.
         tokio::select! {
-            () = engine.wait_for_failure() => {}
-            failure = members.wait_for_disk_error() => engine.mark_disk_failed(&failure),
+            () = engine.monitor().wait_for_failure() => {}
+            failure = members.wait_for_disk_error() => engine.monitor().mark_disk_failed(&failure),
         }
         disk_failed.cancel();
     };
@@ -442,10 +442,10 @@ impl RunningNode {
             join(open_engine(store.clone(), engine_config, env.clone()), fetch_revocations).await.0?;
         engine.set_replica_id(membership_handle.replica_id());
         if config.engine.log_disk_bytes_max.is_none() {
-            engine.allow_log_growth();
+            engine.maintenance().allow_log_growth();
         }
-        engine.start_workers();
-        engine.start_purging(config.engine.log_age_ms_max)?;
+        engine.maintenance().start_workers();
+        engine.maintenance().start_purging(config.engine.log_age_ms_max)?;
         let replication = Replication::start_with_http_url(
             engine.clone(),
             membership.clone(),
@@ -590,7 +590,7 @@ impl RunningNode {
     }
 
     async fn shut_down_engine_and_membership(&self) {
-        self.engine.shutdown().await;
+        self.engine.maintenance().shutdown().await;
         self.membership_handle.shutdown().await;
     }
 }

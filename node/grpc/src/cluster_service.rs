@@ -94,7 +94,9 @@ impl ClusterServiceImpl {
             |digest: &pb::PartitionDigest| Partition(u16::try_from(digest.partition).unwrap_or(u16::MAX));
         let estimates: Vec<Option<u64>> = digests
             .iter()
-            .map(|digest| self.handler.coordinator.engine.estimated_partition_bytes(partition(digest)))
+            .map(|digest| {
+                self.handler.coordinator.engine.maintenance().estimated_partition_bytes(partition(digest))
+            })
             .collect();
         let samples =
             digests.iter().zip(&estimates).filter_map(|(digest, bytes)| Some((digest.records, (*bytes)?)));
@@ -156,7 +158,7 @@ impl ClusterService for ClusterServiceImpl {
         let membership = handler.coordinator.router.membership();
         let local_node = membership.nodes.get(&handler.coordinator.router.local_replica());
         let include_digests = request.into_inner().include_digests;
-        let engine_stats = handler.coordinator.engine.stats();
+        let engine_stats = handler.coordinator.engine.monitor().stats();
         let key = membership.keys.get(&handler.coordinator.router.local_replica());
         let digests = if include_digests { self.partition_digests(&membership) } else { Vec::new() };
         let (raft_log_term, raft_log_index) =
@@ -224,7 +226,7 @@ impl ClusterService for ClusterServiceImpl {
             duration_bounds_us: LATENCY_BUCKET_BOUNDS_US.to_vec(),
             ends: Some(handler.encode_expiry_and_logout_counts(&engine_stats)),
             revocations_ages: handler.encode_revocation_lags(),
-            cache_bytes_max: handler.coordinator.engine.cache_limit_bytes() as u64,
+            cache_bytes_max: handler.coordinator.engine.maintenance().cache_limit_bytes() as u64,
             cores: handler.cpu_cores,
             disk_key: self.key_reporter.disk_key_kind.into(),
             id_key_fingerprints: self.key_reporter.id_key_fingerprints.clone(),

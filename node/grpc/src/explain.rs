@@ -179,7 +179,7 @@ impl RequestHandler {
         session: &Session,
     ) -> Vec<ExplainedWrite> {
         let decode = |state: &Bytes| Session::decode(state, &self.coordinator.decode_limits).ok();
-        let before = self.coordinator.engine.last_live_state(&target.key).as_ref().and_then(decode);
+        let before = self.coordinator.engine.feeds().last_live_state(&target.key).as_ref().and_then(decode);
         let mut writes = match &before {
             Some(before) => explain_writes_of_ended_session(session, before),
             None => explain_session_writes(session),

@@ -29,7 +29,7 @@ impl RequestHandler {
         loop {
             match tokio::time::timeout(STALLED_DISK_WAIT, &mut query).await {
                 Ok(result) => return Some(result),
-                Err(_) if self.coordinator.engine.is_disk_stalled() => return None,
+                Err(_) if self.coordinator.engine.monitor().is_disk_stalled() => return None,
                 Err(_) => {}
             }
         }
@@ -37,7 +37,7 @@ impl RequestHandler {
 
     pub(super) async fn live_session_count(&self) -> Option<u64> {
         // Each abandoned read would occupy a thread until the stall ends.
-        if self.coordinator.engine.is_disk_stalled() {
+        if self.coordinator.engine.monitor().is_disk_stalled() {
             return None;
         }
         self.unless_disk_stalls(self.request_service.estimate_live_sessions()).await?.ok()

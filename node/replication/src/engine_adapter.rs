@@ -56,7 +56,7 @@ impl Replication {
         env: Environment,
         http_url: Option<String>,
     ) -> Arc<Self> {
-        engine.allow_tombstone_collection_until(0);
+        engine.maintenance().allow_tombstone_collection_until(0);
         let replication = Self::start_with_storage(
             (engine.clone(), Some(engine.clone())),
             membership,
@@ -130,11 +130,11 @@ impl LocalStorageView for Engine {
     }
 
     fn retired_origins(&self, partition: Partition) -> RetiredOrigins {
-        Self::retired_origins(self, partition)
+        self.maintenance().retired_origins(partition)
     }
 
     fn first_log_block_not_fsynced(&self) -> u64 {
-        self.disk_watermark().first_unsynced_block
+        self.maintenance().disk_watermark().first_unsynced_block
     }
 
     fn origins_with_deferred_writes(&self) -> BTreeSet<Origin> {
@@ -158,7 +158,7 @@ impl LocalStorageView for Engine {
     }
 
     fn is_kept(&self, partition: Partition) -> bool {
-        Self::has_partition_data(self, partition)
+        self.maintenance().has_partition_data(partition)
     }
 }
 
@@ -173,7 +173,7 @@ impl Replica for Engine {
     }
 
     fn release(&self, partitions: Vec<Partition>) {
-        Self::delete_reassigned_partitions(self, partitions);
+        self.maintenance().delete_reassigned_partitions(partitions);
     }
 
     fn clock_bounds(&self) -> WallClockSanityLimits {
@@ -188,11 +188,11 @@ impl Replica for Engine {
     }
 
     fn commits(&self) -> Box<dyn LocalWriteSubscription> {
-        Box::new(CommitFeedAdapter { feed: Self::subscribe_commits(self), last_skipped_entry_count: 0 })
+        Box::new(CommitFeedAdapter { feed: self.feeds().subscribe_commits(), last_skipped_entry_count: 0 })
     }
 
     fn partial_keys(&self) -> Box<dyn KeysToCheckSubscription> {
-        Box::new(Self::subscribe_incomplete_record_keys(self))
+        Box::new(self.feeds().subscribe_incomplete_record_keys())
     }
 
     fn idle_keys(&self) -> Box<dyn KeysToCheckSubscription> {
@@ -208,7 +208,7 @@ impl Replica for Engine {
     }
 
     fn partials(&self, partition: Partition, items_max: usize) -> Vec<Key> {
-        Self::list_incomplete_record_keys(self, partition, items_max)
+        self.feeds().list_incomplete_record_keys(partition, items_max)
     }
 
     fn seen_in_records(&self, partition: Partition) -> VersionVector {
@@ -239,23 +239,23 @@ impl Replica for Engine {
     }
 
     fn allow_serving_requests_until(&self, until: Duration) {
-        Self::allow_serving_until(self, until);
+        self.monitor().allow_serving_until(until);
     }
 
     fn retire_origins(&self, partition: Partition, floors: RetiredOrigins) {
-        Self::retire_origins(self, partition, floors);
+        self.maintenance().retire_origins(partition, floors);
     }
 
     fn check_for_disk_rollback(&self, remembered: DiskHighWaterMark) {
-        Self::check_for_disk_rollback(self, remembered);
+        self.maintenance().check_for_disk_rollback(remembered);
     }
 
     fn has_spare_log_buffer(&self) -> bool {
-        Self::has_spare_log_buffer(self)
+        self.monitor().has_spare_log_buffer()
     }
 
     fn throttle_writes(&self, until: Duration) {
-        Self::throttle_writes_until(self, until);
+        self.monitor().throttle_writes_until(until);
     }
 
     async fn merge_states(
@@ -311,7 +311,7 @@ impl Replica for Engine {
     }
 
     async fn persist(&self) -> Result<(), ReplicaError> {
-        Ok(Self::persist(self).await?)
+        Ok(self.maintenance().persist().await?)
     }
 }
 

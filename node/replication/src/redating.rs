@@ -29,7 +29,7 @@ impl ReplicationContext {
     /// Returns `false` if the attempt must be repeated.
     async fn try_redate(&self, engine: &Engine) -> bool {
         let Some(delivered) = self.state.lock().core.writes_applied_by_any_peer() else { return false };
-        let outcome = engine.redate_future_writes(&delivered).await;
+        let outcome = engine.maintenance().redate_future_writes(&delivered).await;
         match &outcome {
             Ok(0) => {}
             Ok(records) => {

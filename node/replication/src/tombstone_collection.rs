@@ -28,7 +28,7 @@ impl ReplicationContext {
             let now = self.env.clock.monotonic();
             // A time from a fast clock would allow collection for too long.
             if is_complete && let Ok(now_ms) = engine.trusted_wall_ms() {
-                engine.allow_tombstone_collection_until(
+                engine.maintenance().allow_tombstone_collection_until(
                     start.wall_ms.min(now_ms).saturating_add(PERMISSION_MS),
                 );
                 warn_at = now + WARNING_INTERVAL;
@@ -43,11 +43,11 @@ impl ReplicationContext {
     async fn allow_collection_while_alone(&self, engine: &Engine) {
         let is_alone = || self.state.lock().core.topology().peers().is_empty();
         if is_alone() {
-            engine.allow_tombstone_collection_until(u64::MAX);
+            engine.maintenance().allow_tombstone_collection_until(u64::MAX);
             while is_alone() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
-            engine.allow_tombstone_collection_until(0);
+            engine.maintenance().allow_tombstone_collection_until(0);
         }
     }
 

@@ -5,6 +5,10 @@ pub use crate::access::methods::Method;
 pub use crate::access::operators::{Operator, OperatorProfile};
 pub use crate::audit::record::ChangedValues;
 pub use crate::audit::verify::verify_audit_log;
+pub use crate::coordinator::endings::Endings;
+pub use crate::coordinator::erasure::Erasures;
+pub use crate::coordinator::policies::Policies;
+pub use crate::coordinator::principals::Principals;
 pub use crate::service::access_rules::AccessRuleService;
 pub use crate::service::client_routes::ClientRoutes;
 pub use crate::service::export::RecordExportService;
@@ -35,5 +39,5 @@ pub mod support {
 }
 
 pub mod shards {
-    pub use crate::service::keys::shards::*;
+    pub use crate::shard_fields::*;
 }

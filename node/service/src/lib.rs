@@ -27,3 +27,4 @@ pub mod coordinator;
 pub mod internal;
 mod readiness;
 pub mod service;
+mod shard_fields;

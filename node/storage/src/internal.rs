@@ -1,6 +1,9 @@
 //! Unstable. What only Sojourn's own crates may use. No release freezes it.
 
+pub use crate::engine::feeds::Feeds;
 pub use crate::engine::feeds::catch_up::{CatchUpPage, WantedWrites};
+pub use crate::engine::health::HealthMonitor;
+pub use crate::engine::maintenance::Maintenance;
 pub use crate::engine::write::staged::PublishOptions;
 pub use crate::store::encryption::StoreKeys;
 pub use crate::store::faulty_disk::{drop_cached_pages, is_device_error};

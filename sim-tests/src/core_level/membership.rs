@@ -259,7 +259,7 @@ impl SimulatedWorld {
         };
         let ready = running.context.membership().serves_traffic(running.context.replica_identity.replica);
         let engine = &running.context.engine;
-        let healthy = engine.check_writable().is_ok() && engine.trusted_wall_ms().is_ok();
+        let healthy = engine.monitor().check_writable().is_ok() && engine.trusted_wall_ms().is_ok();
         let paused = self.machine_mut(node).is_some_and(|machine| machine.is_paused);
         if !paused {
             self.set_node_state(node, if ready && healthy { NodeState::Up } else { NodeState::Unready });

@@ -277,7 +277,7 @@ impl SimulatedWorld {
         self.set_node_state(node, NodeState::Down);
         let process = running.context.process_id();
         let engine = running.context.engine.clone();
-        let shutdown = async move { engine.shutdown().await };
+        let shutdown = async move { engine.maintenance().shutdown().await };
         self.run_on_node(process, shutdown, move |world, ()| {
             world.stop_node_without_notifying_peers(node, NodeState::Down);
             world.start_node(node);

@@ -93,7 +93,7 @@ impl SimulatedWorld {
         };
         let membership = running.context.membership();
         let engine = &running.context.engine;
-        let stats = engine.stats();
+        let stats = engine.monitor().stats();
         let partitions = served_partitions(&membership, running.context.replica_identity.replica, engine);
         let sample = NodeSample {
             digests_by_partition: partitions
@@ -147,7 +147,7 @@ impl SimulatedWorld {
             self.node_state_observer.is_end_of_run_read_done.entry((node, session)).or_default();
         }
         let Some(record) = engine.read_if_in_memory(key) else {
-            let is_lost = engine.list_incomplete_record_keys(partition, usize::MAX).contains(&key);
+            let is_lost = engine.feeds().list_incomplete_record_keys(partition, usize::MAX).contains(&key);
             return if is_lost {
                 self.record_observed_session_state(
                     node,

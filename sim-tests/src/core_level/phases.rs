@@ -123,7 +123,7 @@ async fn set_session_limit_policy(sim: &SharedWorld) -> Result<(), SimulationAbo
         let consistency = Some(Consistency::All);
         let options =
             WriteOptions { consistency, durability: Some(Durability::Synced), ..WriteOptions::default() };
-        coordinator.set_policy(NAMESPACE, &policy, options, deadline)
+        coordinator.policies().set_policy(NAMESPACE, &policy, options, deadline)
     });
     set.await.map(drop).map_err(|failure| {
         SimulationAborted(format!("cannot set the session policy: {:?}", failure.reason()))
@@ -216,7 +216,7 @@ impl SimulatedWorld {
         let others = self.machines.len().saturating_sub(1);
         self.machines.iter().all(|machine| {
             machine.running_process.as_ref().is_some_and(|running| {
-                running.links_by_peer.len() == others && running.context.engine.is_caught_up()
+                running.links_by_peer.len() == others && running.context.engine.monitor().is_caught_up()
             })
         })
     }
@@ -234,7 +234,7 @@ impl SimulatedWorld {
             let is_unhealthy = machine
                 .running_process
                 .as_ref()
-                .is_some_and(|running| running.context.engine.check_writable().is_err());
+                .is_some_and(|running| running.context.engine.monitor().check_writable().is_err());
             if is_unhealthy {
                 self.kill_process(node);
             }
@@ -332,7 +332,7 @@ impl SimulatedWorld {
             if running.context.engine.trusted_wall_ms().is_err() {
                 return Some(format!("{node} does not trust its clock yet"));
             }
-            if !running.context.engine.is_caught_up() {
+            if !running.context.engine.monitor().is_caught_up() {
                 return Some(format!("{node} is still catching up"));
             }
             if !membership.serves_traffic(member.replica) {

@@ -50,6 +50,7 @@ impl SimulatedWorld {
         let wanted = running
             .context
             .engine
+            .maintenance()
             .make_logout_vector_comparable(receipt.partition, receipt.revocation_version_vector.clone());
         let regions = running.replication_status_by_region(receipt.partition, &wanted);
         let is_lost = receipt.is_revocation_lost(running);

@@ -63,29 +63,29 @@ impl SimulatedWorld {
             }
             Effect::AllowServingRequestsUntil { serve_until } => {
                 if let Some(running) = self.running_node(process) {
-                    running.context.engine.allow_serving_until(serve_until);
+                    running.context.engine.monitor().allow_serving_until(serve_until);
                 }
             }
             Effect::RetireOrigins(floors) => {
                 self.add_to_trace_hash(&("retire", process, floors.len()));
                 if let Some(running) = self.running_node(process) {
-                    floors
-                        .into_iter()
-                        .for_each(|(partition, it)| running.context.engine.retire_origins(partition, it));
+                    floors.into_iter().for_each(|(partition, it)| {
+                        running.context.engine.maintenance().retire_origins(partition, it)
+                    });
                 }
             }
             // Only the full level starts nodes from old snapshots.
             Effect::CheckDiskRollback(_) => {}
             Effect::ThrottleWrites { until: serve_until } => {
                 if let Some(running) = self.running_node(process) {
-                    running.context.engine.throttle_writes_until(serve_until);
+                    running.context.engine.monitor().throttle_writes_until(serve_until);
                 }
             }
             Effect::CompareRecords(partitions) => self.start_comparing_records_with_peer(process, partitions),
             Effect::Release(partitions) => {
                 self.add_to_trace_hash(&("release", process, &partitions));
                 if let Some(running) = self.running_node(process) {
-                    running.context.engine.delete_reassigned_partitions(partitions);
+                    running.context.engine.maintenance().delete_reassigned_partitions(partitions);
                 }
             }
             Effect::StartTransfer { from, partition } => {

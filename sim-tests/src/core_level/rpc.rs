@@ -250,7 +250,7 @@ async fn repair_partly_replicated_records(weak_world: WeakWorld, context: Arc<No
             keys = partials.next() => keys,
             () = tokio::time::sleep(INCOMPLETE_RECORD_REPAIR_INTERVAL) => {
                 let partitions = context.engine.config().partitions();
-                partitions.flat_map(|partition| context.engine.list_incomplete_record_keys(partition, RECORDS_REPAIRED_PER_FETCH_MAX)).collect()
+                partitions.flat_map(|partition| context.engine.feeds().list_incomplete_record_keys(partition, RECORDS_REPAIRED_PER_FETCH_MAX)).collect()
             }
         };
         for (partition, keys) in group_keys_by_partition(&context.membership, keys) {

@@ -154,9 +154,12 @@ async fn boot_node(
     let engine = Engine::open(store, engine_config(&plan.shape), env.clone())
         .map_err(|_| StartFailure::StartupCheckFailedOrJoinRejected)?;
     engine.set_replica_id(replica);
-    engine.start_workers();
+    engine.maintenance().start_workers();
     if let Some(age_ms_max) = plan.shape.log_age_ms_max {
-        engine.start_purging(age_ms_max).map_err(|_| StartFailure::StartupCheckFailedOrJoinRejected)?;
+        engine
+            .maintenance()
+            .start_purging(age_ms_max)
+            .map_err(|_| StartFailure::StartupCheckFailedOrJoinRejected)?;
     }
     let (membership_sender, membership) = watch::channel(Arc::new(Membership::from(&*state)));
     let context = Arc::new(NodeContext {
@@ -295,7 +298,7 @@ impl SimulatedWorld {
             context.env.clock.now(),
         );
         Replica::set_clock(&*context.engine, replication_core.clock_verdict());
-        context.engine.allow_serving_until(replication_core.may_serve_local_data_until());
+        context.engine.monitor().allow_serving_until(replication_core.may_serve_local_data_until());
         let rng = context.env.rng.fork("replication.core");
         let links_by_peer = BTreeMap::new();
         let dial_backoff_ms_by_peer = BTreeMap::new();

@@ -27,7 +27,8 @@ impl ErasureService for ErasureServiceImpl {
         let erase = |deadline| async move {
             let name = PrincipalName { namespace: &message.namespace, principal: &message.principal };
             let options = convert::decode_write_options(message.options)?;
-            let mut response = self.handler.coordinator.erase_principal(name, options, deadline).await?;
+            let mut response =
+                self.handler.coordinator.erasures().erase_principal(name, options, deadline).await?;
             // The erasure has succeeded, so a failed inspection must not turn it into an error.
             if message.inspect_namespace {
                 let estimate = self.handler.request_service.estimate_unerasable_sessions(name.namespace);
@@ -47,7 +48,8 @@ impl ErasureService for ErasureServiceImpl {
         let (metadata, extensions, message) = request.into_parts();
         let timeout = timeout::request_timeout(&metadata)?;
         let permit = self.handler.authorize(&extensions, &message)?;
-        let read = |_| self.handler.coordinator.erasure_receipt(&message.namespace, &message.token);
+        let read =
+            |_| self.handler.coordinator.erasures().erasure_receipt(&message.namespace, &message.token);
         let receipt = self.handler.request_service.run_with_admission_and_audit(&permit, timeout, read).await;
         Ok(Response::new(pb::GetErasureReceiptResponse {
             receipt: Some(receipt.map_err(Failure::into_status)?),

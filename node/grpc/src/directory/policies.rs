@@ -23,7 +23,7 @@ impl RequestHandler {
         request: pb::GetPolicyRequest,
         _: Deadline,
     ) -> Result<pb::GetPolicyResponse, Failure> {
-        let policy = self.coordinator.policy(&request.namespace).await?;
+        let policy = self.coordinator.policies().policy(&request.namespace).await?;
         Ok(pb::GetPolicyResponse {
             policy: Some(encode_policy(&policy)),
             token_claims: encode_token_claims(&policy),
@@ -39,9 +39,10 @@ impl RequestHandler {
         let mut policy = decode_policy(&request.preset, request.policy.unwrap_or_default())?;
         policy.token_claims = request.token_claims.map(|claims| claims.attributes);
         let options = convert::decode_write_options(request.options)?;
-        let old = self.coordinator.policy(&request.namespace).await?;
+        let old = self.coordinator.policies().policy(&request.namespace).await?;
         permit.audit_values(describe_policy_change(&old, &policy));
-        let policy = self.coordinator.set_policy(&request.namespace, &policy, options, deadline).await?;
+        let policy =
+            self.coordinator.policies().set_policy(&request.namespace, &policy, options, deadline).await?;
         Ok(pb::SetPolicyResponse {
             policy: Some(encode_policy(&policy)),
             replica_id: self.replica_id(),
@@ -58,6 +59,7 @@ impl RequestHandler {
         let wait = convert::decode_revocation_wait_options(request.wait);
         let receipt = self
             .coordinator
+            .policies()
             .revoke_all_sessions_in_namespace(&request.namespace, options, wait, deadline)
             .await?;
         let receipt = Some(convert::encode_revocation_receipt(receipt));
@@ -75,7 +77,7 @@ impl RequestHandler {
             _ => return Err(Failure::invalid_field("policies_max", "0 to 1000")),
         };
         let after = decode_page_token(&request.page_token)?;
-        let page = self.coordinator.list_policies(after, policies_max as usize).await?;
+        let page = self.coordinator.policies().list_policies(after, policies_max as usize).await?;
         let policies = page.policies.into_iter();
         Ok(pb::ListPoliciesResponse {
             policies: policies

@@ -19,7 +19,7 @@ impl RequestHandler {
         deadline: Deadline,
     ) -> Result<pb::ListSessionsResponse, Failure> {
         let principal_name = PrincipalName { namespace: &namespace, principal: &principal };
-        let sessions = self.coordinator.list_sessions(principal_name, deadline).await?;
+        let sessions = self.coordinator.principals().list_sessions(principal_name, deadline).await?;
         Ok(pb::ListSessionsResponse { sessions: sessions.into_iter().map(encode_session_summary).collect() })
     }
 
@@ -38,6 +38,7 @@ impl RequestHandler {
         let wait = convert::decode_revocation_wait_options(request.wait);
         let receipt = self
             .coordinator
+            .principals()
             .revoke_principal_session(principal_name, key, &request.reason, options, wait, deadline)
             .await?;
         let receipt = Some(convert::encode_revocation_receipt(receipt));
@@ -58,8 +59,11 @@ impl RequestHandler {
         };
         let options = convert::decode_write_options(request.options)?;
         let wait = convert::decode_revocation_wait_options(request.wait);
-        let outcome =
-            self.coordinator.end_sessions_of_principal(principal_name, kept, options, wait, deadline).await?;
+        let outcome = self
+            .coordinator
+            .principals()
+            .end_sessions_of_principal(principal_name, kept, options, wait, deadline)
+            .await?;
         let mut response = pb::EndAllSessionsResponse {
             replica_id: self.replica_id(),
             receipt: Some(convert::encode_revocation_receipt(outcome.receipt)),
@@ -75,7 +79,12 @@ impl RequestHandler {
             response.namespace_unknown = without_user.is_none()
                 && outcome.sessions_ended == 0
                 && !self.coordinator.engine.namespaces().contains(&request.namespace)
-                && self.coordinator.policy(&request.namespace).await.is_ok_and(|policy| policy.version == 0);
+                && self
+                    .coordinator
+                    .policies()
+                    .policy(&request.namespace)
+                    .await
+                    .is_ok_and(|policy| policy.version == 0);
         }
         Ok(response)
     }

@@ -8,8 +8,8 @@ use super::page::MetricsPage;
 impl Metrics {
     pub(super) fn is_disk_writable(&self) -> bool {
         let engine = &self.handler.coordinator.engine;
-        engine.check_writable().is_ok()
-            && engine.log_write_age().as_millis() < u128::from(engine.config().disk_timeout_ms)
+        engine.monitor().check_writable().is_ok()
+            && engine.monitor().log_write_age().as_millis() < u128::from(engine.config().disk_timeout_ms)
     }
 
     pub(super) fn add_admission_metrics(&self, page: &mut MetricsPage) {
@@ -24,8 +24,8 @@ impl Metrics {
             "sojourn_resource_usage_ratio",
             "The used share of this node's disk space, and of its memory for indexes",
             vec![
-                (label(Resource::DiskSpace), f64::from(coordinator.engine.disk_percent()) / 100.0),
-                (label(Resource::Memory), f64::from(coordinator.engine.memory_percent()) / 100.0),
+                (label(Resource::DiskSpace), f64::from(coordinator.engine.monitor().disk_percent()) / 100.0),
+                (label(Resource::Memory), f64::from(coordinator.engine.monitor().memory_percent()) / 100.0),
             ],
         );
         let shortage = coordinator.growth.shortage();

@@ -41,7 +41,7 @@ impl Metrics {
         self.add_request_metrics(&mut page);
         self.add_oidc_metrics(&mut page);
         self.add_redis_metrics(&mut page);
-        let stats = self.handler.coordinator.engine.stats();
+        let stats = self.handler.coordinator.engine.monitor().stats();
         self.add_session_metrics(&mut page, &stats).await;
         self.add_storage_metrics(&mut page, &stats).await;
         self.add_backup_metrics(&mut page).await;
@@ -74,12 +74,12 @@ impl Metrics {
         page.add_counter(
             "sojourn_foreign_writes_discarded",
             "Replicated writes that were discarded because their session had changed its user",
-            count_to_f64(self.handler.coordinator.engine.foreign_write_count()),
+            count_to_f64(self.handler.coordinator.engine.feeds().foreign_write_count()),
         );
         page.add_counter(
             "sojourn_records_redated",
             "Records whose timestamps were moved back after this node's clock was corrected",
-            count_to_f64(self.handler.coordinator.engine.redated_record_count()),
+            count_to_f64(self.handler.coordinator.engine.maintenance().redated_record_count()),
         );
         page.add_counter(
             "sojourn_unrecoverable_records",
@@ -182,7 +182,7 @@ impl Metrics {
             "Memory used by cached records",
             count_to_f64(stats.cache_bytes),
         );
-        let cache_limit = self.handler.coordinator.engine.cache_limit_bytes() as u64;
+        let cache_limit = self.handler.coordinator.engine.maintenance().cache_limit_bytes() as u64;
         page.add_gauge(
             "sojourn_cache_limit_bytes",
             "Memory limit for cached records",
@@ -249,22 +249,22 @@ impl Metrics {
         page.add_gauge(
             "sojourn_log_limit_bytes",
             "Current size limit of the replication log on disk",
-            count_to_f64(engine.log_limit_bytes()),
+            count_to_f64(engine.maintenance().log_limit_bytes()),
         );
         page.add_gauge(
             "sojourn_log_retention_seconds",
             "How long the replication log keeps a write at the recent write rate",
-            count_to_f64(engine.log_retention_ms()) / 1e3,
+            count_to_f64(engine.maintenance().log_retention_ms()) / 1e3,
         );
         page.add_counter(
             "sojourn_log_read_bytes",
             "Size of the log entries that were read from disk for peers and change feed consumers",
-            count_to_f64(engine.log_read_bytes()),
+            count_to_f64(engine.monitor().log_read_bytes()),
         );
         page.add_gauge(
             "sojourn_purged_until_timestamp_seconds",
             "Data that was overwritten or removed before this Unix time is gone from this node's files",
-            count_to_f64(engine.purged_until_ms()) / 1e3,
+            count_to_f64(engine.maintenance().purged_until_ms()) / 1e3,
         );
     }
 
@@ -326,7 +326,9 @@ impl Metrics {
         page.add_gauge(
             "sojourn_started_from_old_snapshot",
             "1 if this node started from an older disk state than its peers last saw, otherwise 0",
-            f64::from(self.handler.coordinator.engine.subscribe_disk_rollbacks().borrow().is_some()),
+            f64::from(
+                self.handler.coordinator.engine.maintenance().subscribe_disk_rollbacks().borrow().is_some(),
+            ),
         );
         page.add_gauge(
             "sojourn_catch_up_lag_seconds",

@@ -217,7 +217,7 @@ where
         let engine = &self.handler.coordinator.engine;
         !self.in_flight_requests.is_empty()
             && !self.unstarted_requests.is_empty()
-            && (engine.is_disk_stalled() || engine.are_reads_stalled())
+            && (engine.monitor().is_disk_stalled() || engine.monitor().are_reads_stalled())
     }
 
     /// Returns whether the oldest queued request may start or be rejected now.
@@ -230,7 +230,7 @@ where
         }
         // While the disk is behind, requests wait in the queue, where they can still be rejected at no cost.
         self.in_flight_requests.is_empty()
-            || !self.handler.coordinator.engine.has_disk_backlog()
+            || !self.handler.coordinator.engine.monitor().has_disk_backlog()
             || queue.is_oldest_a_logout()
             || queue.has_oldest_waited_too_long(now)
     }
@@ -274,7 +274,7 @@ where
         self.unstarted_requests.oldest_arrival().is_some_and(is_long_ago)
             || !self.in_flight_requests.is_empty()
                 && (may_wait_for_peer && replication.is_forwarding_congested(now)
-                    || coordinator.engine.writes_stalled_since().is_some_and(is_long_ago))
+                    || coordinator.engine.monitor().writes_stalled_since().is_some_and(is_long_ago))
     }
 
     /// Starts the next queued request, and returns its response if it completed immediately. Returns `None`

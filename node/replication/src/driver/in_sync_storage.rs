@@ -34,7 +34,7 @@ impl ReplicationContext {
         let mut reports = self.disk_fault_reports_sender.subscribe();
         while reports.changed().await.is_ok() {
             self.handle_input(CoreInput::InSync(Input::ProbingDisk(true)));
-            engine.probe_disk().await;
+            engine.monitor().probe_disk().await;
             self.handle_input(CoreInput::InSync(Input::ProbingDisk(false)));
         }
     }

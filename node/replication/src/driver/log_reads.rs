@@ -67,7 +67,7 @@ impl LogService for LogRpcHandler {
         self.context.authorize_certificate(&peer_identity(&request)?)?;
         let wanted = decode_request(request.into_inner())
             .ok_or_else(|| Status::invalid_argument("the version vectors are malformed"))?;
-        let page = self.engine.read_wanted_entries(&wanted, PAGE_BYTES).await;
+        let page = self.engine.feeds().read_wanted_entries(&wanted, PAGE_BYTES).await;
         let log_starts = page
             .skips
             .into_iter()

@@ -129,7 +129,7 @@ impl AccessControl {
     pub(crate) fn has_cluster_rules(&self) -> bool {
         let Some(record) = self.rules_record.get() else { return true };
         let engine = &record.coordinator.engine;
-        if !record.has_caught_up.load(SeqCst) && engine.is_caught_up() && !engine.is_rebuilding() {
+        if !record.has_caught_up.load(SeqCst) && engine.monitor().is_caught_up() && !engine.is_rebuilding() {
             self.apply_cached_rules_record();
             record.has_caught_up.fetch_or(record.unapplied_revision().is_none(), SeqCst);
         }

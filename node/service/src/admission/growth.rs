@@ -1,23 +1,15 @@
 //! Rejects the least important writes while a resource is short, which leaves room for logouts and cleanup.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::RwLock;
 use sojourn_base::env::Clock;
 use sojourn_base::rate_limiter::RateLimiter;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_membership::NodeState;
 use sojourn_model::command::Changes;
-use sojourn_proto::replication::v1::ResourceUsage;
-use sojourn_replication::Replication;
 
 use super::shortage::{Resource, Restriction, Shortage};
-use crate::access::AccessControl;
-use crate::audit::AuditLog;
-use crate::coordinator::RequestCoordinator;
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const ANONYMOUS_SESSIONS_PER_SECOND: u32 = 10;
 const LOGINS_PER_SECOND: u32 = 50;
 /// A larger write that removes the user counts as an update.
@@ -60,7 +52,7 @@ pub(crate) fn added_bytes(changes: &Changes) -> usize {
 /// Applies the current shortage to writes.
 pub struct GrowthGuard {
     clock: Arc<dyn Clock>,
-    shortage: RwLock<Option<Shortage>>,
+    pub(crate) shortage: RwLock<Option<Shortage>>,
     allowance: RateLimiter,
 }
 
@@ -98,51 +90,5 @@ impl GrowthGuard {
             Reason::NamespaceFull
         };
         Err(Failure::new(reason, shortage.to_string()).with_metadata("resource", shortage.resource.label()))
-    }
-}
-
-/// Keeps the coordinator's guard up to date. Never returns.
-pub(crate) async fn watch_resources(
-    coordinator: Arc<RequestCoordinator>,
-    replication: Arc<Replication>,
-    access_control: Arc<AccessControl>,
-) {
-    let engine = &coordinator.engine;
-    let region = coordinator.router.local_region();
-    let disk_timeout = Duration::from_millis(engine.config().disk_timeout_ms);
-    loop {
-        let usage = ResourceUsage {
-            disk_percent: engine.disk_percent(),
-            memory_percent: engine.memory_percent(),
-            rejects_audited_requests: access_control.audit_log().is_some_and(AuditLog::rejects_requests),
-        };
-        let node_count = coordinator
-            .router
-            .membership()
-            .nodes
-            .values()
-            .filter(|it| it.state != NodeState::Removed)
-            .count();
-        let space = Shortage::of_space(&replication.exchange_resource_usage(usage), region, node_count);
-        let mut is_full = space.as_ref().is_some_and(|it| it.restriction >= Restriction::OnlySmallUpdates);
-        // A node of any region may be the one that expires a partition's sessions.
-        engine.hurry_sweeps(space.is_some());
-        let mut stall = Shortage::of_stall(engine.log_write_age(), disk_timeout, region);
-        if let Some(stall) = stall.as_mut().filter(|_| !engine.has_spare_log_buffer()) {
-            // Writes would only wait, and block the reads behind them in a Redis pipeline.
-            stall.restriction = Restriction::NoWrites;
-            is_full = true;
-        }
-        replication.shed_remote_writes(is_full);
-        // A full disk also stalls, so it must win a tie.
-        let worst = stall.into_iter().chain(space).max_by_key(|shortage| shortage.restriction);
-        if coordinator.growth.shortage() != worst {
-            match &worst {
-                Some(shortage) => sojourn_base::warn!(%shortage, "rejecting some writes"),
-                None => sojourn_base::info!("accepting all writes again"),
-            }
-            *coordinator.growth.shortage.write() = worst;
-        }
-        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }

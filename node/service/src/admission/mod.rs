@@ -11,11 +11,11 @@ mod backlogs;
 mod gate;
 mod growth;
 mod queues;
-mod shortage;
+pub(crate) mod shortage;
 
 pub use backlogs::BACKLOG_TIMEOUT_DIVISOR;
 pub use gate::{AdmissionGate, Turn};
 pub use growth::GrowthGuard;
-pub(crate) use growth::{Growth, added_bytes, watch_resources};
+pub(crate) use growth::{Growth, added_bytes};
 pub use queues::Lane;
 pub use shortage::{Resource, Restriction, Shortage};

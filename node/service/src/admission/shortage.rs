@@ -70,7 +70,7 @@ pub struct Shortage {
 
 impl Shortage {
     /// Returns the worst shortage of disk space or memory.
-    pub(super) fn of_space(
+    pub(crate) fn of_space(
         usages: &BTreeMap<String, Vec<ResourceUsage>>,
         local_region: &str,
         node_count: usize,
@@ -96,7 +96,7 @@ impl Shortage {
     }
 
     /// Limits the acknowledged writes that a crash during a stall would lose.
-    pub(super) fn of_stall(stall: Duration, timeout: Duration, region: &str) -> Option<Self> {
+    pub(crate) fn of_stall(stall: Duration, timeout: Duration, region: &str) -> Option<Self> {
         let (restriction, ..) = THRESHOLDS.into_iter().find(|(.., from)| stall >= timeout / 100 * *from)?;
         Some(Self {
             restriction,

@@ -14,7 +14,7 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_proto::cluster::v1::AuditLogFailure;
 use tokio::sync::mpsc;
 
-pub use chain::AuditEntry;
+pub use record::AuditEntry;
 pub use sojourn_config::{AuditConfig, AuditFailureAction};
 pub use verify::{VerifiedLog, VerifyError, verify};
 

@@ -5,8 +5,6 @@
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::AuditEntry;
-
 /// The maximum size of one line's values, as JSON.
 const VALUE_BYTES_MAX: usize = 64 << 10;
 const GAP_METHOD: &str = "AuditGap";
@@ -72,4 +70,45 @@ impl AuditRecord {
     pub(super) fn value_bytes(&self) -> usize {
         self.values.as_ref().map_or(0, |values| values.get().len())
     }
+}
+
+/// The audit record of one request.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct AuditEntry {
+    /// When the request completed, in milliseconds since the Unix epoch.
+    pub at_ms: u64,
+    /// Who sent the request: the name in the client's certificate, or the Redis user name. Empty if the
+    /// request came from another node or from this process itself.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub client: String,
+    /// The name of the gRPC method, Redis command or other audited action.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub method: String,
+    /// The namespace that the request accessed, if any.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub namespace: String,
+    /// The session key (a hash of the namespace and session ID) in hexadecimal, as it appears in the change
+    /// feed. It cannot be used as a session ID. For a change of access rules, it is the key's ID, the client or the
+    /// Redis key prefix.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub session: String,
+    /// Whether the request logged a principal in.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub login: bool,
+    /// `OK`, or the reason why the request was rejected or failed.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub outcome: String,
+    /// The number of earlier entries that were lost, because the queue was full or a crash interrupted a
+    /// write.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub lost: u64,
+    /// The number of earlier denied requests that were not logged individually, because their clients
+    /// exceeded the rate limit on logged denials.
+    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(rename = "omitted_denials")]
+    pub unlogged_denial_count: u64,
+}
+
+pub(super) fn is_zero(count: &u64) -> bool {
+    *count == 0
 }

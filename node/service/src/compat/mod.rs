@@ -2,6 +2,7 @@
 
 #![allow(deprecated, reason = "deprecated items refer to each other")]
 
+mod delegates;
 mod requests;
 
 pub(crate) mod access {

@@ -61,7 +61,7 @@ impl RequestCoordinator {
             if let Ok(result) = tokio::time::timeout(wait, &mut work).await {
                 return result;
             }
-            let is_stalled = priority == RequestPriority::Logout && self.engine.are_reads_stalled();
+            let is_stalled = priority == RequestPriority::Logout && self.engine.monitor().are_reads_stalled();
             // After the stall, the logout needs time for its remaining reads.
             if !std::mem::replace(&mut was_stalled, is_stalled) && !is_stalled {
                 return Err(deadline_exceeded());
@@ -153,16 +153,17 @@ impl RequestCoordinator {
             return Ok(now_ms);
         }
         // A failed disk is the more useful explanation.
-        self.engine.check_writable()?;
+        self.engine.monitor().check_writable()?;
         Err(Failure::new(Reason::NotReady, "this node is not ready; `sojourn status` shows the reason"))
     }
 
     /// Waits until this node has caught up with its peers, so that a request can be served from local state.
     pub(crate) async fn wait_until_caught_up(&self, timeout: Duration) -> Result<(), Failure> {
-        if self.engine.is_caught_up() {
+        if self.engine.monitor().is_caught_up() {
             return Ok(());
         }
-        let caught_up = tokio::time::timeout(timeout, self.engine.wait_until_caught_up_or_behind(true));
+        let caught_up =
+            tokio::time::timeout(timeout, self.engine.monitor().wait_until_caught_up_or_behind(true));
         let mut accepts_requests = self.readiness.watch();
         tokio::select! {
             biased;

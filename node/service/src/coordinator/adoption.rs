@@ -13,7 +13,7 @@ use sojourn_replication::{Consistency, ReplicationStatusByRegion};
 use sojourn_storage::engine::{Durability, EngineError};
 
 use super::confirm::consistency_not_reached_error;
-use super::endings::SESSION_LIMIT_REASON;
+use super::end_reasons::SESSION_LIMIT_REASON;
 use super::principals::{DisplacedSessions, PrincipalName, SessionListEntryId, check_device_name};
 use super::{
     CausalToken, CreateSessionRequest, Deadline, OperationOutcome, ReadOptions, RequestContext,
@@ -57,7 +57,8 @@ impl RequestCoordinator {
         login: &AuthState,
     ) -> Result<bool, Failure> {
         // The owner creates the key only after the cutoff of a recent flush, which must not count as a logout.
-        let now_ms = self.engine.trusted_wall_ms()?.max(self.namespace_ended_at_ms(namespace).await?);
+        let now_ms =
+            self.engine.trusted_wall_ms()?.max(self.endings().namespace_ended_at_ms(namespace).await?);
         let content = Changes { set_auth: Some(login.clone()), ..Changes::default() };
         let record = self.build_stand_in(namespace, content, &LoginEvidence::default(), now_ms)?;
         Ok(!self.is_live(self.session_target_from_key(key), &record, now_ms).await?)
@@ -159,7 +160,7 @@ impl RequestCoordinator {
     ) -> Result<(), Failure> {
         let Adoption { namespace, request, switched_at_ms, evidence } = adoption;
         check_device_name(&request.changes.device)?;
-        let effective = self.load_effective_policy(namespace).await?;
+        let effective = self.policies().load_effective_policy(namespace).await?;
         let limits = &effective.session_limits;
         let now_ms = self.engine.trusted_wall_ms()?;
         let session = build_adopted_session(
@@ -198,7 +199,10 @@ impl RequestCoordinator {
             match self.list_adopted_session(target.key, &record, &request.changes.device, deadline).await {
                 // An error would keep the browser from every page, including the login page.
                 Err(failure) if failure.reason() == Reason::TooManySessions => {
-                    return self.write_tombstone(target.key, &record, SESSION_LIMIT_REASON, deadline).await;
+                    return self
+                        .endings()
+                        .write_tombstone(target.key, &record, SESSION_LIMIT_REASON, deadline)
+                        .await;
                 }
                 listed => listed?,
             };
@@ -206,7 +210,7 @@ impl RequestCoordinator {
         let written = self.write_without_validity_check(target, command, options, deadline).await;
         let is_applied = written.as_ref().err().is_none_or(|it| it.reason() == Reason::ConsistencyNotReached);
         if let Some(displaced) = displaced.filter(|_| is_applied) {
-            self.evict_displaced_sessions(displaced, deadline).await;
+            self.principals().evict_displaced_sessions(displaced, deadline).await;
         }
         written?;
         match &request.changes.changes.set_auth {
@@ -229,9 +233,9 @@ impl RequestCoordinator {
         session_key: Key,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let list = self.list_of(name);
+        let list = self.principals().list_of(name);
         let (global_key, _) = list.current_record_key_and_expiry_ms(self.engine.trusted_wall_ms()?);
-        for key in [self.shard_key(list, session_key), global_key] {
+        for key in [self.principals().shard_key(list, session_key), global_key] {
             let Some(record) = self.engine.read(key).await? else { continue };
             let wait = deadline.remaining_wait_time(&*self.env.clock);
             self.poll_until_replicated(key, &record, Consistency::All, wait)
@@ -255,9 +259,11 @@ impl RequestCoordinator {
         }
         let listing = SessionListEntryId::new(view.namespace(), principal, key);
         // Unlike a new login, the session records only the logouts that its proof covers.
-        let listed =
-            self.add_to_session_list(&listing, device, view.absolute_deadline_ms(), deadline).await?;
-        self.index_stored_claims(key, view, deadline).await?;
+        let listed = self
+            .principals()
+            .add_to_session_list(&listing, device, view.absolute_deadline_ms(), deadline)
+            .await?;
+        self.principals().index_stored_claims(key, view, deadline).await?;
         Ok(listed.displaced)
     }
 }

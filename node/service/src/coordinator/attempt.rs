@@ -7,10 +7,10 @@ use sojourn_replication::Consistency;
 use sojourn_storage::engine::{ClockError, EngineError};
 
 use super::RequestedSession;
-use super::commit::{PendingCommit, PendingConfirmation};
-use super::endings::PendingEnding;
+use super::pending::PendingEnding;
+use super::pending::RegionsToConfirmRevocation;
+use super::pending::{PendingCommit, PendingConfirmation};
 use super::principals::{PendingLogin, SessionListEntryId};
-use super::receipt::RegionsToConfirmRevocation;
 
 /// The result of one non-blocking attempt at a request: a value, a failure, or what the request must wait
 /// for. The last two are both errors, so that `?` propagates either.

@@ -1,72 +1,20 @@
 //! Commits one command at this replica, then waits for the fsync and the confirmations that its options require.
 
-use std::sync::Arc;
-
-use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_base::telemetry::traces;
 use sojourn_model::command::Command;
+use sojourn_model::session::SessionView;
 use sojourn_model::session::identity::LoginAgreement;
-use sojourn_model::session::{SessionLimits, SessionView};
 use sojourn_model::step::SessionCommandError;
 use sojourn_replication::Consistency;
-use sojourn_storage::engine::{CommittedWrite, Durability, EngineError, ExecuteOptions};
+use sojourn_storage::engine::{CommittedWrite, Durability, EngineError};
 
+use super::options::ResolvedWriteOptions;
+use super::pending::{PendingCommit, PendingConfirmation};
 use super::validation::check_idempotency_key;
 use super::{
     AttemptError, AttemptResult, Deadline, DenialReason, RequestCoordinator, RequestedSession,
-    ResumableRequestState, WaitReason, WriteOptions,
+    ResumableRequestState, WaitReason,
 };
-
-/// The options of one write: the client's options with defaults from the namespace's policy, and internal
-/// settings for the storage engine.
-#[derive(Clone, Default)]
-pub struct ResolvedWriteOptions {
-    /// The client's options, with the policy's defaults filled in.
-    pub(crate) client_options: WriteOptions,
-    /// The limits on the session's content, or `None` to use the node's configuration.
-    pub session_limits: Option<Arc<SessionLimits>>,
-    /// Whether the response must report which regions have applied this revocation. If so, other replicas
-    /// must confirm the write even if its consistency level does not require that.
-    pub(crate) needs_revocation_receipt: bool,
-    /// Whether the session ID was randomly generated for this write. No record can exist for such an ID, so
-    /// the engine skips the disk read.
-    pub(crate) is_session_id_newly_generated: bool,
-}
-
-impl ResolvedWriteOptions {
-    /// Builds the storage engine's options for a write to the session `target`. They request confirmations
-    /// from other replicas only if the consistency level needs them, or if the response must report which
-    /// regions have applied a logout.
-    pub(super) fn to_execute_options(&self, target: RequestedSession) -> ExecuteOptions {
-        let WriteOptions { consistency, durability, idempotency_key, .. } = &self.client_options;
-        ExecuteOptions {
-            durability: durability.unwrap_or_default(),
-            idempotency_key: Some(idempotency_key.clone()).filter(|key| !key.is_empty()),
-            ack: self.needs_revocation_receipt || consistency.unwrap_or_default() != Consistency::LocalOne,
-            shown: target.shown,
-            limits: self.session_limits.clone(),
-            trace: traces::current_traceparent(),
-            is_new_key: self.is_session_id_newly_generated,
-        }
-    }
-}
-
-/// A command that the engine could not commit without waiting, with everything needed to commit it on the
-/// slow path.
-pub struct PendingCommit {
-    target_session: RequestedSession,
-    command: Command,
-    options: ExecuteOptions,
-    causal_token: Bytes,
-}
-
-/// A committed write that is waiting for confirmations from other replicas.
-pub struct PendingConfirmation {
-    pub(super) target_session: RequestedSession,
-    pub(super) committed_write: CommittedWrite,
-    pub(super) consistency: Consistency,
-}
 
 impl RequestCoordinator {
     /// Commits a command without checking that the session is valid, and waits for the required durability

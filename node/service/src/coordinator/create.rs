@@ -6,32 +6,14 @@ use sojourn_model::command::{Command, Create};
 use sojourn_model::session::SessionLimits;
 use sojourn_model::session::retention::UNLIMITED_TIMEOUT_MS;
 
+use super::operation::CreateSessionRequest;
 use super::principals::check_device_name;
-use super::write::{StateBeforeWrite, WritePlan, get_or_create_write_plan};
+use super::write::get_or_create_write_plan;
+use super::write_plan::{StateBeforeWrite, WritePlan};
 use super::{
     AttemptResult, RequestContext, RequestCoordinator, ResolvedWriteOptions, ResumableRequestState,
-    SessionChanges, WriteOptions, WriteResult,
+    WriteResult,
 };
-
-/// A request to create a session.
-#[derive(Clone, Default)]
-pub struct CreateSessionRequest {
-    /// The idle timeout in milliseconds, or 0 for the policy's default.
-    pub idle_timeout_ms: u64,
-    /// The absolute timeout in milliseconds, or 0 for the policy's default.
-    pub absolute_timeout_ms: u64,
-    /// Whether to clamp out-of-range timeouts to the nearest allowed value instead of rejecting the request.
-    pub clamp_timeouts: bool,
-    /// Whether to create the session without an absolute timeout. Ignored if the namespace's policy sets an
-    /// absolute timeout.
-    pub open_ended: bool,
-    /// The session's initial content.
-    pub changes: SessionChanges,
-    /// Whether the session ID was randomly generated for this request, so that no session can have it yet.
-    pub is_new_id: bool,
-    /// The write's consistency level, durability, idempotency key and causal token.
-    pub options: WriteOptions,
-}
 
 impl CreateSessionRequest {
     /// Returns the command, with the timeouts that `limits` give the session.

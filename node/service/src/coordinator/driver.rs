@@ -107,18 +107,18 @@ impl RequestCoordinator {
                     progress.saved_rejection_error = Some(*denial);
                 }
                 WaitReason::SessionEviction(ending) => {
-                    self.finalize_ending(*ending, &mut progress.loaded_records, deadline).await
+                    self.endings().finalize_ending(*ending, &mut progress.loaded_records, deadline).await
                 }
                 WaitReason::AddToUserSessionList(login) => progress
                     .add_to_user_sessions_result
-                    .set_result(self.add_login_to_session_list(&login, deadline).await),
+                    .set_result(self.principals().add_login_to_session_list(&login, deadline).await),
                 WaitReason::RenewUserSessionListEntry(listing) => {
                     progress
                         .list_entry_renewal_result
-                        .set_result(self.renew_session_list_entry(&listing, deadline).await);
+                        .set_result(self.principals().renew_session_list_entry(&listing, deadline).await);
                 }
                 WaitReason::SessionListRemoval(listing) => {
-                    self.remove_from_session_list(&listing, deadline).await;
+                    self.principals().remove_from_session_list(&listing, deadline).await;
                     progress.session_list_removal_result.set_result(Ok(()));
                 }
                 WaitReason::CommitWaitingForStorage(commit) => {

@@ -7,7 +7,7 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_model::session::{Key, Session, SessionIdStatus, SessionView};
 use sojourn_replication::Consistency;
 
-use super::validity::ANY_ID;
+use super::verdict::ANY_ID;
 use super::{
     Deadline, DenialReason, LiveSession, OperationOutcome, PrincipalName, ReadOptions, RequestContext,
     RequestCoordinator, RequestedSession, SessionOperation, WaitReason,
@@ -87,7 +87,7 @@ impl RequestCoordinator {
         deadline: Deadline,
     ) -> Result<Option<LiveSession>, Failure> {
         self.require_caught_up().await?;
-        if self.stores_session(key) {
+        if self.endings().stores_session(key) {
             let read = || self.read_local_session(namespace, key, deadline);
             let is_stale = |session: &Option<LiveSession>| !session.as_ref().is_none_or(&is_recent);
             let mut session = read().await?;
@@ -105,7 +105,7 @@ impl RequestCoordinator {
         }
         let fetch =
             |level| self.fetch_and_merge_states(key, level, deadline.remaining_wait_time(&*self.env.clock));
-        if ReadOptions::default().effective_consistency(&*self.load_policy(namespace).await?)
+        if ReadOptions::default().effective_consistency(&*self.policies().load_policy(namespace).await?)
             != Consistency::All
         {
             match self.judge_state(key, fetch(Consistency::LocalQuorum).await?).await? {
@@ -157,7 +157,7 @@ impl RequestCoordinator {
         key: Key,
         wait: Duration,
     ) -> Result<Option<Bytes>, Failure> {
-        if self.stores_session(key) {
+        if self.endings().stores_session(key) {
             return Ok(self.engine.read(key).await?.map(|record| record.state));
         }
         self.fetch_and_merge_states(key, Consistency::LocalQuorum, wait).await

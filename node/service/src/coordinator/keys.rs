@@ -15,7 +15,7 @@ use sojourn_storage::engine::Durability;
 use super::denial::InvalidSessionHandler;
 use super::principals::{DisplacedSessions, EffectivePolicy, SessionListEntryId};
 use super::progress::LoadedRecords;
-use super::validity::AccessKind;
+use super::verdict::AccessKind;
 use super::{
     AttemptResult, Deadline, DenialReason, ReadOptions, RequestCoordinator, ResolvedWriteOptions,
     ResumableRequestState, WaitReason, WriteOptions,
@@ -231,7 +231,8 @@ impl RequestCoordinator {
         deadline: Deadline,
     ) -> Result<Option<DisplacedSessions>, Failure> {
         let listing = SessionListEntryId::new(namespace, &auth.principal, key);
-        let listed = self.add_to_session_list(&listing, "", absolute_deadline_ms, deadline).await?;
+        let listed =
+            self.principals().add_to_session_list(&listing, "", absolute_deadline_ms, deadline).await?;
         auth.epoch_seen = listed.seen_logouts;
         Ok(listed.displaced)
     }
@@ -246,11 +247,9 @@ impl RequestCoordinator {
         deadline: Deadline,
     ) {
         if !auth.principal.is_empty() {
-            self.remove_from_session_list(
-                &SessionListEntryId::new(namespace, &auth.principal, key),
-                deadline,
-            )
-            .await;
+            self.principals()
+                .remove_from_session_list(&SessionListEntryId::new(namespace, &auth.principal, key), deadline)
+                .await;
         }
     }
 
@@ -269,7 +268,8 @@ impl RequestCoordinator {
         {
             return Ok(());
         }
-        self.renew_session_list_entry(&SessionListEntryId::new(view.namespace(), principal, key), deadline)
+        self.principals()
+            .renew_session_list_entry(&SessionListEntryId::new(view.namespace(), principal, key), deadline)
             .await
     }
 

@@ -10,7 +10,7 @@ use sojourn_replication::{
 };
 use sojourn_storage::engine::EngineError;
 
-use super::validity::ANY_ID;
+use super::verdict::ANY_ID;
 use super::{CausalToken, Deadline, RequestCoordinator, RequestedSession};
 
 impl RequestCoordinator {
@@ -31,7 +31,7 @@ impl RequestCoordinator {
         }
         // A node that cannot write also cannot merge the other replicas' states, so the client must try
         // another node.
-        self.engine.check_writable()?;
+        self.engine.monitor().check_writable()?;
         let asked_at_ms = self.engine.trusted_wall_ms()?;
         let wait = deadline.remaining_wait_time(&*self.env.clock);
         let lookup = self
@@ -43,17 +43,17 @@ impl RequestCoordinator {
         if lookup.is_err() {
             // If the disk failed during the lookup, the responses could not be merged. Report that instead of
             // a missing session.
-            self.engine.check_writable()?;
+            self.engine.monitor().check_writable()?;
         }
         // A lookup needs only one response per region. A tombstone is final, so it needs every replica's last touch.
         if lookup == Err(LookupMiss::Everywhere)
-            && self.find_record_idle_by_policy(target.key, asked_at_ms).await?.is_some()
+            && self.endings().find_record_idle_by_policy(target.key, asked_at_ms).await?.is_some()
             && self
                 .merge_state_from_replicas(target, Consistency::All, deadline.fraction(2, &*self.env.clock))
                 .await
                 .is_ok()
         {
-            self.end_if_idle_by_policy(target.key, asked_at_ms, deadline).await?;
+            self.endings().end_if_idle_by_policy(target.key, asked_at_ms, deadline).await?;
             if self.check_if_rejection_may_be_outdated(target).await.is_none() {
                 return Ok(());
             }
@@ -102,8 +102,8 @@ impl RequestCoordinator {
             return Some(UnconfirmedSessionRejection::default());
         };
         let view = SessionView::open(&record.state, &self.decode_limits).ok()?;
-        let policy = self.load_effective_policy(view.namespace()).await.ok()?;
-        let policy_expiry_ms = |last_seen_ms| self.policy_expiry_ms(&policy, &view, last_seen_ms);
+        let policy = self.policies().load_effective_policy(view.namespace()).await.ok()?;
+        let policy_expiry_ms = |last_seen_ms| self.endings().policy_expiry_ms(&policy, &view, last_seen_ms);
         let shown = if target.shown == ANY_ID { view.rotations().current_secret() } else { target.shown };
         check_if_rejection_may_be_outdated(Some(&view), &shown, now_ms, policy_expiry_ms)
     }

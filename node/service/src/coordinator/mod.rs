@@ -5,6 +5,9 @@
 //! requires. Each operation is implemented once, as a synchronous [`AttemptResult`], and a single driver does all
 //! the waiting. Other replicas are reached only through [`ReplicaClient`], so the simulator runs the
 //! production code.
+//!
+//! Work that spans sessions belongs to `Endings`, `Principals`, `Erasures` and `Policies`. They borrow the coordinator,
+//! because each of them both reads sessions and is consulted when a session is read.
 
 mod access_rules;
 mod admission;
@@ -17,8 +20,12 @@ mod create;
 mod deadline;
 mod denial;
 mod driver;
-mod endings;
+mod end_reasons;
+pub(crate) mod endings;
+pub(crate) mod erasure;
+mod execute;
 mod forwarding;
+pub(crate) mod global_records;
 mod inspect;
 mod keys;
 mod last_backup;
@@ -27,8 +34,9 @@ mod login_requirements;
 mod lookup;
 mod operation;
 mod options;
-mod policies;
-mod principals;
+mod pending;
+pub(crate) mod policies;
+pub(crate) mod principals;
 mod progress;
 mod read;
 mod receipt;
@@ -43,7 +51,9 @@ mod unverified_revoke;
 mod update;
 mod validation;
 mod validity;
+mod verdict;
 mod write;
+mod write_plan;
 
 use std::sync::{Arc, OnceLock};
 
@@ -57,35 +67,37 @@ use sojourn_storage::engine::Engine;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-#[doc(hidden)]
-pub use self::endings::is_reason_of_indirect_logout;
 pub(crate) use self::endings::{EndedKeyListener, RedisLoginId};
 pub(crate) use admission::RequestPriority;
 pub(crate) use adoption::Adoption;
 pub use attempt::{AttemptError, AttemptResult, WaitReason};
 pub use causal_token::CausalToken;
-pub use commit::ResolvedWriteOptions;
-pub use create::CreateSessionRequest;
 pub use deadline::Deadline;
+#[doc(hidden)]
+pub use end_reasons::is_reason_of_indirect_logout;
+pub use execute::OperationOutcome;
 pub(crate) use forwarding::{Forwarding, RemoteRecordReader, with_forwarding};
 pub use keys::{RedisKeyPolicy, RedisKeyStatus};
 pub use live_session::{LiveSession, LiveSessionRecord};
-pub use operation::{OperationOutcome, RequestContext, SessionOperation};
+pub use operation::CreateSessionRequest;
+pub use operation::RevokeSessionRequest;
+pub use operation::RotateSessionRequest;
+pub use operation::{RequestContext, SessionOperation};
+pub use operation::{RevocationReceipt, RevocationReceiptQuery, RevocationWaitOptions};
+pub use operation::{SessionChanges, TouchSessionRequest, UpdateSessionRequest};
+pub use options::ResolvedWriteOptions;
 pub use options::{ReadOptions, WriteOptions, consistency_from_number, durability_from_number};
 pub use policies::PolicyPage;
 pub(crate) use principals::{DisplacedSessions, LoginState, is_left_by_logout, is_logged_out_remainder};
 pub use principals::{ListedSession, LogoutToken, PrincipalName};
 pub use progress::ResumableRequestState;
 pub use read::ReadResult;
-pub use receipt::{RevocationReceipt, RevocationReceiptQuery, RevocationWaitOptions};
 pub use replicas::ReplicaClient;
-pub use revoke::{RevokeResult, RevokeSessionRequest};
-pub use rotate::RotateSessionRequest;
+pub use revoke::RevokeResult;
 pub use router::{PartitionLocation, Router};
 pub use staleness::RegionStaleness;
-pub use update::{SessionChanges, TouchSessionRequest, UpdateSessionRequest};
 pub use validation::{check_namespace, check_principal, check_revocation_reason};
-pub use validity::DenialReason;
+pub use verdict::DenialReason;
 pub use write::WriteResult;
 #[doc(hidden)]
 pub use {inspect::TokenSubject, principals::GlobalLogoutOutcome};
@@ -93,7 +105,8 @@ pub use {inspect::TokenSubject, principals::GlobalLogoutOutcome};
 #[doc(hidden)]
 pub use crate::compat::coordinator::*;
 
-use self::principals::{ErasureTracker, PrincipalAndPolicyReader};
+use self::erasure::ErasureTracker;
+use self::principals::PrincipalAndPolicyReader;
 use crate::admission::{AdmissionGate, GrowthGuard};
 
 /// The dependencies and settings from which a `Coordinator` is built.
@@ -162,7 +175,7 @@ pub struct RequestCoordinator {
     /// The number of partitions in the cluster.
     pub partition_count: u32,
     principals_and_policies: PrincipalAndPolicyReader,
-    erasures: ErasureTracker,
+    erasure_tracker: ErasureTracker,
     login_clock: principals::LoginClock,
     pub(crate) ended_key_listener: OnceLock<EndedKeyListener>,
     pub(crate) shutdown_token: CancellationToken,
@@ -194,7 +207,7 @@ impl RequestCoordinator {
                 parts.limits.clone(),
                 parts.region.clone(),
             ),
-            erasures: ErasureTracker::new(&parts.key_secret),
+            erasure_tracker: ErasureTracker::new(&parts.key_secret),
             login_clock: principals::LoginClock::default(),
             ended_key_listener: OnceLock::new(),
             engine: parts.engine,

@@ -1,16 +1,12 @@
-//! The operations on one session, and the coordinator's two entry points for them: attempt and resume.
+//! The operations on one session, and their arguments.
 
-use sojourn_base::status::Failure;
-use sojourn_model::session::DecodeError;
+use bytes::Bytes;
+use sojourn_model::command::{Changes, Command};
+use sojourn_model::session::SessionIdSecretHash;
+use sojourn_replication::ReplicationStatusByRegion;
 
-use super::unverified_revoke::is_unverified;
-use super::write::WritePlan;
-use super::{
-    AttemptError, AttemptResult, CreateSessionRequest, Deadline, LiveSessionRecord, ReadOptions, ReadResult,
-    RequestCoordinator, RequestedSession, ResumableRequestState, RevocationReceipt, RevocationReceiptQuery,
-    RevokeResult, RevokeSessionRequest, RotateSessionRequest, TouchSessionRequest, UpdateSessionRequest,
-    WaitReason, WriteResult,
-};
+use super::WriteOptions;
+use super::{ReadOptions, RequestedSession};
 
 /// An operation on one session.
 #[derive(Clone)]
@@ -44,25 +40,6 @@ impl SessionOperation {
     }
 }
 
-/// The result of a [`SessionOperation`]. `R` is the type into which the caller encodes the session that a
-/// read returns.
-pub enum OperationOutcome<R = ReadResult> {
-    /// The session that a read found.
-    Read(R),
-    /// The result of creating a session.
-    Created(WriteResult),
-    /// The result of updating a session.
-    Updated(WriteResult),
-    /// The result of touching a session.
-    Touched(WriteResult),
-    /// The result of rotating a session's ID.
-    Rotated(WriteResult),
-    /// The session was revoked. The result says when, and which regions have applied the revocation so far.
-    Revoked(RevokeResult),
-    /// The report of which regions have applied an earlier revocation.
-    Receipt(RevocationReceipt),
-}
-
 /// The namespace, target session and operation of a request that this node serves locally.
 #[derive(Clone, Copy)]
 pub struct RequestContext<'a> {
@@ -74,113 +51,117 @@ pub struct RequestContext<'a> {
     pub operation: &'a SessionOperation,
 }
 
-impl RequestCoordinator {
-    /// Tries to complete a request without waiting. If that is not possible, changes nothing and returns what
-    /// the request must wait for.
-    ///
-    /// For a read, `encode_read` receives the record and the causal token, so that the caller can encode them
-    /// into its response without a copy.
-    ///
-    /// # Errors
-    /// Returns an error if the request failed or must wait. To continue a request that must wait, call
-    /// [`Self::resume_request`].
-    pub fn attempt_request<R>(
-        &self,
-        context: RequestContext<'_>,
-        encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8]) -> Result<R, DecodeError>,
-    ) -> AttemptResult<OperationOutcome<R>> {
-        // Shutdown marks the node as not ready and then waits for all slots. A write therefore takes its slot
-        // before it checks readiness, so that no write is accepted after the final flush to disk.
-        let _slot = match context.operation {
-            SessionOperation::Read(options) if !options.touch_session => None,
-            _ => Some(
-                self.in_flight_request_permits
-                    .try_acquire()
-                    .map_err(|_| AttemptError::MustWait(WaitReason::AdmissionControl))?,
-            ),
-        };
-        if !self.readiness.is_ready() {
-            return Err(AttemptError::MustWait(WaitReason::AdmissionControl));
-        }
-        self.advance_request(context, &mut None, &mut ResumableRequestState::default(), encode_read)
-    }
+/// A request to create a session.
+#[derive(Clone, Default)]
+pub struct CreateSessionRequest {
+    /// The idle timeout in milliseconds, or 0 for the policy's default.
+    pub idle_timeout_ms: u64,
+    /// The absolute timeout in milliseconds, or 0 for the policy's default.
+    pub absolute_timeout_ms: u64,
+    /// Whether to clamp out-of-range timeouts to the nearest allowed value instead of rejecting the request.
+    pub clamp_timeouts: bool,
+    /// Whether to create the session without an absolute timeout. Ignored if the namespace's policy sets an
+    /// absolute timeout.
+    pub open_ended: bool,
+    /// The session's initial content.
+    pub changes: SessionChanges,
+    /// Whether the session ID was randomly generated for this request, so that no session can have it yet.
+    pub is_new_id: bool,
+    /// The write's consistency level, durability, idempotency key and causal token.
+    pub options: WriteOptions,
+}
 
-    /// Waits for whatever blocked a request in `attempt_request`, and then runs the request to completion. If
-    /// the request has not been attempted yet, pass [`WaitReason::AdmissionControl`] as `wait`. Call this only
-    /// inside [`Self::run_with_in_flight_slot`].
-    ///
-    /// # Errors
-    /// No valid session has the ID, the request is invalid, or the requested consistency or durability cannot
-    /// be reached.
-    pub async fn resume_request(
-        &self,
-        context: RequestContext<'_>,
-        wait: WaitReason,
-        deadline: Deadline,
-    ) -> Result<OperationOutcome, Failure> {
-        self.resume_request_with(context, wait, false, deadline).await
-    }
+/// Changes to a session's content, together with the device name for a login.
+#[derive(Clone, Debug, Default)]
+pub struct SessionChanges {
+    /// The changes to attributes, counters, sets and the login.
+    pub changes: Changes,
+    /// The device name, if the changes include a login. Empty if unknown.
+    pub device: String,
+}
 
-    pub(crate) async fn resume_request_with(
-        &self,
-        context: RequestContext<'_>,
-        mut wait: WaitReason,
-        requires_same_login: bool,
-        deadline: Deadline,
-    ) -> Result<OperationOutcome, Failure> {
-        let mut revoke_request = match context.operation {
-            SessionOperation::Revoke(revoke) => Some(revoke),
-            _ => None,
-        };
-        loop {
-            let mut plan = None;
-            let outcome = self
-                .run_request_to_completion(wait, deadline, |progress| {
-                    progress.requires_same_login = requires_same_login;
-                    self.advance_request(context, &mut plan, progress, ReadResult::from_record)
-                })
-                .await;
-            let (Err(failure), Some(revoke)) = (&outcome, revoke_request.take()) else { return outcome };
-            if !is_unverified(failure) {
-                return outcome;
-            }
-            Box::pin(self.end_unverified_session(context, revoke, deadline)).await?;
-            // The second run finds the tombstone, and waits for the requested replicas as any repeated logout does.
-            wait = WaitReason::AdmissionControl;
-        }
-    }
+/// A request to change a session's content.
+#[derive(Clone)]
+pub struct UpdateSessionRequest {
+    /// The requested changes, always as a `Command::Update`. Storing the engine's command type lets each
+    /// attempt borrow it instead of copying it.
+    pub(super) command: Command,
+    /// The device name, if the changes include a login. Empty if unknown.
+    pub device_name: String,
+    /// Whether the response includes the session.
+    pub return_session: bool,
+    /// The write's consistency level, durability, idempotency key and causal token.
+    pub options: WriteOptions,
+}
 
-    /// Runs a request until it completes or must wait. `plan` and `progress` contain the results of the
-    /// request's earlier attempts, if there were any.
-    fn advance_request<'a, R>(
-        &self,
-        context: RequestContext<'a>,
-        plan: &mut Option<WritePlan<'a>>,
-        progress: &mut ResumableRequestState,
-        encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8]) -> Result<R, DecodeError>,
-    ) -> AttemptResult<OperationOutcome<R>> {
-        match context.operation {
-            SessionOperation::Read(options) => self
-                .try_read_session(context, options, plan, progress, encode_read)
-                .map(OperationOutcome::Read),
-            SessionOperation::Create(create) => {
-                self.try_create_session(context, create, plan, progress).map(OperationOutcome::Created)
-            }
-            SessionOperation::Update(update) => {
-                self.try_update_session(context, update, plan, progress).map(OperationOutcome::Updated)
-            }
-            SessionOperation::Touch(touch) => {
-                self.try_touch_session(context, touch, plan, progress).map(OperationOutcome::Touched)
-            }
-            SessionOperation::Rotate(rotate) => {
-                self.try_rotate_session_id(context, rotate, plan, progress).map(OperationOutcome::Rotated)
-            }
-            SessionOperation::Revoke(revoke) => {
-                self.try_revoke_session(context, revoke, plan, progress).map(OperationOutcome::Revoked)
-            }
-            SessionOperation::GetRevocationReceipt(query) => self
-                .query_revocation_status_by_region(context.target_session, query, progress)
-                .map(OperationOutcome::Receipt),
-        }
-    }
+/// A request to mark a session as in use, which extends its idle deadline.
+#[derive(Clone, Default)]
+pub struct TouchSessionRequest {
+    /// A new idle timeout in milliseconds, or `None` to keep the current one.
+    pub idle_timeout_ms: Option<u64>,
+    /// Whether to always move the idle deadline, accurate to the second. If `false`, a touch that would move
+    /// the deadline only slightly is skipped, which saves a write.
+    pub exact_deadline: bool,
+    /// The write's consistency level, durability, idempotency key and causal token.
+    pub options: WriteOptions,
+}
+
+/// A request to replace a session's ID while keeping its content.
+#[derive(Clone)]
+pub struct RotateSessionRequest {
+    /// The hash that identifies the new session ID. The new ID is the original ID plus a secret suffix, and
+    /// this is the hash of that suffix.
+    pub new_id: SessionIdSecretHash,
+    /// How long the old ID stays valid, in milliseconds. `None` means 30 seconds, or no grace period if the
+    /// changes include a login.
+    pub grace_ms: Option<u64>,
+    /// Changes to apply in the same write as the rotation.
+    pub changes: SessionChanges,
+    /// Whether the rotation extends the session's idle deadline.
+    pub touch: bool,
+    /// Whether the response includes the session.
+    pub return_session: bool,
+    /// Whether to revoke the session if the presented ID was already replaced, which suggests that the ID was
+    /// stolen.
+    pub revoke_if_old_id_presented: bool,
+    /// The write's consistency level, durability, idempotency key and causal token.
+    pub options: WriteOptions,
+}
+
+/// A request to revoke a session permanently.
+#[derive(Clone, Default)]
+pub struct RevokeSessionRequest {
+    /// The reason for the revocation, which is stored in the tombstone and returned to later requests.
+    pub reason: String,
+    /// The regions that must apply the revocation before the response is sent.
+    pub wait: RevocationWaitOptions,
+    /// The write's consistency level, durability, idempotency key and causal token.
+    pub options: WriteOptions,
+}
+
+/// Selects the regions that must have applied a revocation before the node responds to the client.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RevocationWaitOptions {
+    /// Whether to wait until every region that stores the session has applied the revocation.
+    pub all: bool,
+    /// The names of the regions to wait for. Must be empty if `all` is set.
+    pub regions: Vec<String>,
+}
+
+/// A report of which regions have applied a revocation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RevocationReceipt {
+    /// The revocation's progress in each region, by region name.
+    pub regions: ReplicationStatusByRegion,
+    /// A token that identifies the revocation in later receipt requests.
+    pub token: Bytes,
+}
+
+/// A request to report which regions have applied an earlier revocation of a session.
+#[derive(Clone)]
+pub struct RevocationReceiptQuery {
+    /// The [`RevocationReceipt::token`] that identifies the revocation.
+    pub revocation_token: Bytes,
+    /// The regions that must apply the revocation before the response is sent.
+    pub regions_to_await: RevocationWaitOptions,
 }

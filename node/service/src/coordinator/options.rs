@@ -1,12 +1,18 @@
 //! Per-request read and write options. The namespace's policy supplies the defaults.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use sojourn_base::status::Failure;
+use sojourn_base::telemetry::traces;
 use sojourn_model::directory::NamespacePolicy;
+use sojourn_model::session::SessionLimits;
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::Durability;
+use sojourn_storage::engine::ExecuteOptions;
 
 use super::RequestCoordinator;
+use super::RequestedSession;
 
 /// The options of a read request.
 #[derive(Clone, Default)]
@@ -56,7 +62,7 @@ impl RequestCoordinator {
         if !options.needs_policy_defaults() {
             return Ok(options);
         }
-        Ok(options.with_policy_defaults(&*self.load_policy(namespace).await?))
+        Ok(options.with_policy_defaults(&*self.policies().load_policy(namespace).await?))
     }
 }
 
@@ -103,5 +109,39 @@ pub fn durability_from_number(number: u64) -> Option<Durability> {
         1 => Some(Durability::Buffered),
         2 => Some(Durability::Synced),
         _ => None,
+    }
+}
+
+/// The options of one write: the client's options with defaults from the namespace's policy, and internal
+/// settings for the storage engine.
+#[derive(Clone, Default)]
+pub struct ResolvedWriteOptions {
+    /// The client's options, with the policy's defaults filled in.
+    pub(crate) client_options: WriteOptions,
+    /// The limits on the session's content, or `None` to use the node's configuration.
+    pub session_limits: Option<Arc<SessionLimits>>,
+    /// Whether the response must report which regions have applied this revocation. If so, other replicas
+    /// must confirm the write even if its consistency level does not require that.
+    pub(crate) needs_revocation_receipt: bool,
+    /// Whether the session ID was randomly generated for this write. No record can exist for such an ID, so
+    /// the engine skips the disk read.
+    pub(crate) is_session_id_newly_generated: bool,
+}
+
+impl ResolvedWriteOptions {
+    /// Builds the storage engine's options for a write to the session `target`. They request confirmations
+    /// from other replicas only if the consistency level needs them, or if the response must report which
+    /// regions have applied a logout.
+    pub(super) fn to_execute_options(&self, target: RequestedSession) -> ExecuteOptions {
+        let WriteOptions { consistency, durability, idempotency_key, .. } = &self.client_options;
+        ExecuteOptions {
+            durability: durability.unwrap_or_default(),
+            idempotency_key: Some(idempotency_key.clone()).filter(|key| !key.is_empty()),
+            ack: self.needs_revocation_receipt || consistency.unwrap_or_default() != Consistency::LocalOne,
+            shown: target.shown,
+            limits: self.session_limits.clone(),
+            trace: traces::current_traceparent(),
+            is_new_key: self.is_session_id_newly_generated,
+        }
     }
 }

@@ -10,6 +10,7 @@ use sojourn_model::directory::policy::history::PolicyHistory;
 use sojourn_model::session::{Key, SessionLimits, SessionView};
 use sojourn_model::tokens::validate_claim_names;
 use sojourn_storage::engine::CommittedWrite;
+use sojourn_storage::engine::Engine;
 
 use super::principals::EffectivePolicy;
 use super::{
@@ -33,32 +34,50 @@ pub struct PolicyPage {
     pub next: Option<Key>,
 }
 
+/// Reads and changes namespace policies, and logs out whole namespaces.
+#[derive(Clone, Copy)]
+pub struct Policies<'c> {
+    coordinator: &'c RequestCoordinator,
+    engine: &'c Engine,
+}
+
 impl RequestCoordinator {
+    /// Unstable.
+    #[doc(hidden)]
+    pub fn policies(&self) -> Policies<'_> {
+        Policies { coordinator: self, engine: &self.engine }
+    }
+}
+
+impl Policies<'_> {
     /// Returns a namespace's policy, or an empty policy if none is set.
     ///
     /// # Errors
     /// The namespace name is invalid, or the policy cannot be read.
-    pub async fn policy(&self, namespace: &str) -> Result<Arc<NamespacePolicy>, Failure> {
+    pub async fn policy(self, namespace: &str) -> Result<Arc<NamespacePolicy>, Failure> {
         check_namespace(namespace)?;
         self.load_policy(namespace).await
     }
 
-    pub(super) async fn load_policy(&self, namespace: &str) -> Result<Arc<NamespacePolicy>, Failure> {
+    pub(super) async fn load_policy(self, namespace: &str) -> Result<Arc<NamespacePolicy>, Failure> {
         Ok(self.load_effective_policy(namespace).await?.policy.clone())
     }
 
     pub(super) async fn load_effective_policy(
-        &self,
+        self,
         namespace: &str,
     ) -> Result<Arc<EffectivePolicy>, Failure> {
-        self.run_request_with_default_deadline(|progress| {
-            self.principals_and_policies.try_get_namespace_policy(namespace, &progress.loaded_records)
-        })
-        .await
+        self.coordinator
+            .run_request_with_default_deadline(|progress| {
+                self.coordinator
+                    .principals_and_policies
+                    .try_get_namespace_policy(namespace, &progress.loaded_records)
+            })
+            .await
     }
 
     pub(super) async fn write_policy_record(
-        &self,
+        self,
         namespace: &str,
         changes: Changes,
         options: ResolvedWriteOptions,
@@ -66,19 +85,28 @@ impl RequestCoordinator {
     ) -> Result<CommittedWrite, Failure> {
         let create = NamespacePolicy::default()
             .to_create_command(namespace.into(), &SessionLimits::for_policies_and_principals());
-        let key = self.principals_and_policies.policy_key(namespace);
-        self.upsert_principal_or_policy(key, Create { changes, ..create }, options, deadline).await
+        let key = self.coordinator.principals_and_policies.policy_key(namespace);
+        self.coordinator
+            .upsert_principal_or_policy(key, Create { changes, ..create }, options, deadline)
+            .await
     }
 
     /// Records that this region now writes touches by the policy's idle timeout, unless that is already known.
-    pub(super) async fn report_policy_enforcement(&self, namespace: &str) -> Result<(), Failure> {
+    pub(super) async fn report_policy_enforcement(self, namespace: &str) -> Result<(), Failure> {
         let history = &self.load_effective_policy(namespace).await?.history;
-        let report =
-            history.changes_to_report_enforcement(self.router.local_region(), self.engine.trusted_wall_ms()?);
+        let report = history.changes_to_report_enforcement(
+            self.coordinator.router.local_region(),
+            self.engine.trusted_wall_ms()?,
+        );
         let Some(changes) = report else { return Ok(()) };
-        self.write_policy_record(namespace, changes, ResolvedWriteOptions::default(), self.default_deadline())
-            .await
-            .map(drop)
+        self.write_policy_record(
+            namespace,
+            changes,
+            ResolvedWriteOptions::default(),
+            self.coordinator.default_deadline(),
+        )
+        .await
+        .map(drop)
     }
 
     /// Sets a namespace's policy, and returns the policy that is in effect after the write.
@@ -86,14 +114,14 @@ impl RequestCoordinator {
     /// # Errors
     /// A setting is out of range, or the write failed.
     pub async fn set_policy(
-        &self,
+        self,
         namespace: &str,
         policy: &NamespacePolicy,
         client_options: WriteOptions,
         deadline: Deadline,
     ) -> Result<Arc<NamespacePolicy>, Failure> {
         check_namespace(namespace)?;
-        policy.validate(&self.session_limits).map_err(|error| {
+        policy.validate(&self.coordinator.session_limits).map_err(|error| {
             let failure =
                 Failure::new(Reason::InvalidField, error.to_string()).with_metadata("field", error.field);
             failure
@@ -116,7 +144,7 @@ impl RequestCoordinator {
     /// # Errors
     /// The write failed.
     pub async fn revoke_all_sessions_in_namespace(
-        &self,
+        self,
         namespace: &str,
         client_options: WriteOptions,
         wait: RevocationWaitOptions,
@@ -138,7 +166,7 @@ impl RequestCoordinator {
 
     /// Drops all Redis keys of a namespace. Unlike after a logout, any key may be written again, as in Redis.
     pub(crate) async fn flush_namespace(
-        &self,
+        self,
         namespace: &str,
         deadline: Deadline,
     ) -> Result<RevocationReceipt, Failure> {
@@ -154,7 +182,7 @@ impl RequestCoordinator {
     }
 
     async fn write_namespace_cutoff(
-        &self,
+        self,
         namespace: &str,
         changes_for_cutoff: fn(u64) -> Changes,
         client_options: WriteOptions,
@@ -162,13 +190,15 @@ impl RequestCoordinator {
         deadline: Deadline,
     ) -> Result<RevocationReceipt, Failure> {
         check_namespace(namespace)?;
-        let awaited_regions = self.resolve_awaited_regions(wait, self.policy_and_principal_partition())?;
+        let awaited_regions = self
+            .coordinator
+            .resolve_awaited_regions(wait, self.coordinator.policy_and_principal_partition())?;
         let cutoff_ms = self.logout_cutoff_ms(self.engine.trusted_wall_ms()?);
         // Never move the cutoff back: an earlier logout may have come from a node whose clock is ahead of
         // this one.
         let cutoff_ms = cutoff_ms.max(self.load_policy(namespace).await?.ended_before_ms);
 
-        let client_options = self.resolve_write_options(namespace, client_options).await?;
+        let client_options = self.coordinator.resolve_write_options(namespace, client_options).await?;
         let resolved_options = ResolvedWriteOptions {
             client_options,
             needs_revocation_receipt: true,
@@ -178,8 +208,9 @@ impl RequestCoordinator {
             .write_policy_record(namespace, changes_for_cutoff(cutoff_ms), resolved_options, deadline)
             .await?;
         let receipt = self
+            .coordinator
             .wait_for_revocation_receipt(
-                self.policy_and_principal_partition(),
+                self.coordinator.policy_and_principal_partition(),
                 &committed.version_vector_covering_write(),
                 &awaited_regions,
                 deadline,
@@ -191,14 +222,14 @@ impl RequestCoordinator {
 
     /// Returns the time before which a logout at `now_ms` ends sessions. Another region's clock may be ahead,
     /// so the cutoff adds the largest possible lead to cover the sessions that it has just created.
-    pub(super) fn logout_cutoff_ms(&self, now_ms: u64) -> u64 {
+    pub(super) fn logout_cutoff_ms(self, now_ms: u64) -> u64 {
         now_ms.saturating_add(self.engine.peer_clock_lead_max_ms())
     }
 
     /// Delays a logout's response, because a session created before the cutoff would be revoked too.
-    pub(super) async fn wait_until_cutoff_has_passed(&self, cutoff_ms: u64) {
+    pub(super) async fn wait_until_cutoff_has_passed(self, cutoff_ms: u64) {
         while let Some(remaining_ms) =
-            cutoff_ms.checked_sub(self.env.clock.wall_ms()).filter(|millis| *millis > 0)
+            cutoff_ms.checked_sub(self.coordinator.env.clock.wall_ms()).filter(|millis| *millis > 0)
         {
             tokio::time::sleep(Duration::from_millis(remaining_ms)).await;
         }
@@ -209,21 +240,22 @@ impl RequestCoordinator {
     ///
     /// # Errors
     /// The policies cannot be read.
-    pub async fn list_policies(&self, after: Option<Key>, items_max: usize) -> Result<PolicyPage, Failure> {
+    pub async fn list_policies(self, after: Option<Key>, items_max: usize) -> Result<PolicyPage, Failure> {
         let mut page = PolicyPage { next: after, ..PolicyPage::default() };
         let mut examined = 0;
         while examined < RECORDS_SCANNED_PER_PAGE_MAX {
             let records = self
                 .engine
-                .scan(self.policy_and_principal_partition(), page.next, RECORDS_PER_SCAN_BATCH)
+                .scan(self.coordinator.policy_and_principal_partition(), page.next, RECORDS_PER_SCAN_BATCH)
                 .await?;
             let is_last_batch = records.len() < RECORDS_PER_SCAN_BATCH;
             examined += records.len();
             for (key, state) in records {
                 page.next = Some(key);
-                let namespace = SessionView::open(&state, &self.decode_limits)?.namespace().to_owned();
+                let namespace =
+                    SessionView::open(&state, &self.coordinator.decode_limits)?.namespace().to_owned();
                 // Skip the other records of the global partition, such as principals.
-                if self.principals_and_policies.policy_key(&namespace) != key {
+                if self.coordinator.principals_and_policies.policy_key(&namespace) != key {
                     continue;
                 }
                 let policy = self.load_policy(&namespace).await?;

@@ -8,7 +8,7 @@ use sojourn_base::status::Failure;
 use sojourn_model::session::Key;
 use sojourn_storage::engine::{CommittedWrite, Engine, Record};
 
-use super::endings::EndingProgress;
+use super::pending::Step;
 use super::principals::{DisplacedSessions, ListedLogin};
 use super::staleness::ReplicationProgressSnapshot;
 use super::{AttemptError, AttemptResult, RevocationReceipt, WaitReason};
@@ -162,5 +162,26 @@ impl LoadedRecords {
             Some((_, read)) => Ok(read.clone()?),
             None => Err(AttemptError::MustWait(make_wait(key))),
         }
+    }
+}
+
+/// The results of one request's [`PendingEnding`]s.
+#[derive(Default)]
+pub(super) struct EndingProgress {
+    pub(super) tombstone: WaitResult,
+    pub(super) renamed_keys: WaitResult,
+    pub(super) evicted_sessions: WaitResult<Vec<Key>>,
+    pub(super) displaced_sessions: WaitResult,
+}
+
+impl EndingProgress {
+    pub(super) fn has_tombstone(&self) -> bool {
+        self.tombstone.is_finished()
+    }
+
+    /// Returns `MustWait` until the sessions have been evicted.
+    pub(super) fn try_evict(&self, displaced: &DisplacedSessions) -> AttemptResult<()> {
+        let step = || Step::EvictDisplaced(displaced.clone()).into();
+        self.displaced_sessions.result_or_must_wait_error(step).copied()
     }
 }

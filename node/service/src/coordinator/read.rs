@@ -8,8 +8,8 @@ use sojourn_replication::{Consistency, PeerRecord, ReadQuorumNotReached};
 use sojourn_storage::engine::Durability;
 
 use super::denial::InvalidSessionHandler;
-use super::validity::AccessKind;
-use super::write::WritePlan;
+use super::verdict::AccessKind;
+use super::write_plan::WritePlan;
 use super::{
     AttemptError, AttemptResult, CausalToken, Deadline, LiveSession, LiveSessionRecord, ReadOptions,
     RegionStaleness, RequestContext, RequestCoordinator, RequestedSession, ResumableRequestState,

@@ -2,45 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_model::session::{Partition, SessionValidity, SessionView, VersionVector};
 use sojourn_replication::ReplicationStatusByRegion;
 
+use super::operation::{RevocationReceipt, RevocationReceiptQuery, RevocationWaitOptions};
+use super::pending::RegionsToConfirmRevocation;
 use super::{
     AttemptResult, CausalToken, Deadline, RequestCoordinator, RequestedSession, ResumableRequestState,
     WaitReason,
 };
-
-/// Selects the regions that must have applied a revocation before the node responds to the client.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RevocationWaitOptions {
-    /// Whether to wait until every region that stores the session has applied the revocation.
-    pub all: bool,
-    /// The names of the regions to wait for. Must be empty if `all` is set.
-    pub regions: Vec<String>,
-}
-
-/// A report of which regions have applied a revocation.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RevocationReceipt {
-    /// The revocation's progress in each region, by region name.
-    pub regions: ReplicationStatusByRegion,
-    /// A token that identifies the revocation in later receipt requests.
-    pub token: Bytes,
-}
-
-/// A request to report which regions have applied an earlier revocation of a session.
-#[derive(Clone)]
-pub struct RevocationReceiptQuery {
-    /// The [`RevocationReceipt::token`] that identifies the revocation.
-    pub revocation_token: Bytes,
-    /// The regions that must apply the revocation before the response is sent.
-    pub regions_to_await: RevocationWaitOptions,
-}
-
-/// The names of the regions that must apply a revocation before the response is sent.
-pub struct RegionsToConfirmRevocation(BTreeSet<String>);
 
 impl RegionsToConfirmRevocation {
     fn have_all_applied_revocation(&self, coverage: &ReplicationStatusByRegion) -> bool {
@@ -153,7 +124,8 @@ impl RequestCoordinator {
         let wait = deadline.remaining_wait_time(&*self.env.clock);
         let is_complete =
             |coverage: &ReplicationStatusByRegion| awaited.have_all_applied_revocation(coverage);
-        let required_vector = self.engine.make_logout_vector_comparable(partition, vector.clone());
+        let required_vector =
+            self.engine.maintenance().make_logout_vector_comparable(partition, vector.clone());
         let regions =
             self.replica_client.wait_coverage(partition, &required_vector, &is_complete, wait).await;
         RevocationReceipt { regions, token: CausalToken::encode(partition, vector) }

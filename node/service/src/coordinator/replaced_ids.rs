@@ -6,7 +6,8 @@ use sojourn_model::session::{Register, Rotation, SessionIdStatus, SessionValidit
 use sojourn_storage::engine::ExecuteOptions;
 
 use super::principals::SessionListEntryId;
-use super::validity::{AccessKind, check_presented_id};
+use super::validity::check_presented_id;
+use super::verdict::AccessKind;
 use super::{
     Deadline, DenialReason, RequestContext, RequestCoordinator, RequestedSession, RevokeSessionRequest,
     SessionOperation, WaitReason,
@@ -69,15 +70,16 @@ impl RequestCoordinator {
         if view.has_ended() {
             return Ok(());
         }
-        self.end_renamed_keys(target_session.key, &record.state).await;
+        self.endings().end_renamed_keys(target_session.key, &record.state).await;
         // The tombstone needs no ID, so a thief cannot outrun it by rotating the ID again.
-        self.write_tombstone(target_session.key, &record.state, REUSED_ID_REASON, deadline).await?;
+        self.endings().write_tombstone(target_session.key, &record.state, REUSED_ID_REASON, deadline).await?;
         if let Some(auth) = view.take_auth_state()? {
-            self.remove_from_session_list(
-                &SessionListEntryId::new(namespace, auth.principal, target_session.key),
-                deadline,
-            )
-            .await;
+            self.principals()
+                .remove_from_session_list(
+                    &SessionListEntryId::new(namespace, auth.principal, target_session.key),
+                    deadline,
+                )
+                .await;
         }
         // Repeating the revocation waits for the consistency and durability of the namespace's policy.
         let revoke =

@@ -8,23 +8,14 @@ use sojourn_model::command::Command;
 use sojourn_model::session::SessionView;
 
 use super::attempt::move_failure_to_inner_result;
+use super::operation::RevokeSessionRequest;
 use super::validation::check_revocation_reason;
-use super::write::{StateBeforeWrite, WritePlan, get_or_create_write_plan};
+use super::write::get_or_create_write_plan;
+use super::write_plan::{StateBeforeWrite, WritePlan};
 use super::{
     AttemptResult, CausalToken, RequestContext, RequestCoordinator, ResolvedWriteOptions,
-    ResumableRequestState, RevocationReceipt, RevocationWaitOptions, WaitReason, WriteOptions,
+    ResumableRequestState, RevocationReceipt, WaitReason,
 };
-
-/// A request to revoke a session permanently.
-#[derive(Clone, Default)]
-pub struct RevokeSessionRequest {
-    /// The reason for the revocation, which is stored in the tombstone and returned to later requests.
-    pub reason: String,
-    /// The regions that must apply the revocation before the response is sent.
-    pub wait: RevocationWaitOptions,
-    /// The write's consistency level, durability, idempotency key and causal token.
-    pub options: WriteOptions,
-}
 
 /// The result of revoking a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +44,7 @@ impl RequestCoordinator {
         let plan = get_or_create_write_plan(plan, || self.plan_revocation(context, request, progress))?;
         let (committed, progress) = self.commit_planned_write(context.namespace, plan, progress)?;
         if let Some(record) = plan.state_before_write.revoked_record.take() {
-            self.report_ended_key(&record);
+            self.endings().report_ended_key(&record);
         }
         let awaited_regions = || self.awaited_regions_without_validation(&request.wait, partition);
         let receipt = progress.revocation_replication_result.result_or_must_wait_error(|| {
@@ -107,7 +98,7 @@ impl RequestCoordinator {
             Err(_) => StateBeforeWrite::default(),
         };
         if state_before_write.principal.is_some() {
-            self.try_end_renamed_keys(target_session.key, &progress.loaded_records)?;
+            self.endings().try_end_renamed_keys(target_session.key, &progress.loaded_records)?;
             state_before_write.revoked_record =
                 progress.loaded_records.try_get_encoded_state(&self.engine, target_session.key)?;
         }

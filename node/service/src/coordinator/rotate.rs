@@ -5,40 +5,20 @@ use std::borrow::Cow;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::{AttributePrecondition, Command, Reply, RotateSessionId, Update};
 use sojourn_model::session::rotation::OLD_ID_GRACE_PERIOD_MS_MAX;
-use sojourn_model::session::{SessionIdSecretHash, SessionIdStatus, SessionView};
+use sojourn_model::session::{SessionIdStatus, SessionView};
 
 use super::attempt::move_failure_to_inner_result;
-use super::write::{WritePlan, get_or_create_write_plan};
+use super::operation::RotateSessionRequest;
+use super::write::get_or_create_write_plan;
+use super::write_plan::WritePlan;
 use super::{
     AttemptResult, RequestContext, RequestCoordinator, RequestedSession, ResumableRequestState,
-    SessionChanges, WaitReason, WriteOptions, WriteResult,
+    SessionChanges, WaitReason, WriteResult,
 };
 
 /// The default time for which the old session ID stays valid after a rotation, in milliseconds. Not used if
 /// the rotation includes a login.
 const ROTATION_GRACE_MS_DEFAULT: u64 = 30_000;
-
-/// A request to replace a session's ID while keeping its content.
-#[derive(Clone)]
-pub struct RotateSessionRequest {
-    /// The hash that identifies the new session ID. The new ID is the original ID plus a secret suffix, and
-    /// this is the hash of that suffix.
-    pub new_id: SessionIdSecretHash,
-    /// How long the old ID stays valid, in milliseconds. `None` means 30 seconds, or no grace period if the
-    /// changes include a login.
-    pub grace_ms: Option<u64>,
-    /// Changes to apply in the same write as the rotation.
-    pub changes: SessionChanges,
-    /// Whether the rotation extends the session's idle deadline.
-    pub touch: bool,
-    /// Whether the response includes the session.
-    pub return_session: bool,
-    /// Whether to revoke the session if the presented ID was already replaced, which suggests that the ID was
-    /// stolen.
-    pub revoke_if_old_id_presented: bool,
-    /// The write's consistency level, durability, idempotency key and causal token.
-    pub options: WriteOptions,
-}
 
 impl RequestCoordinator {
     pub(super) fn try_rotate_session_id<'a>(

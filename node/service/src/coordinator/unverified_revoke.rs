@@ -51,15 +51,16 @@ impl RequestCoordinator {
             Ok(None) | Err(EngineError::Refused(SessionCommandError::Partial)) => {
                 // The ID may name a Redis key, whose generation would win over the tombstone.
                 let name = PrincipalName { namespace: context.namespace, principal: "" };
-                self.write_end_marker(
-                    name,
-                    key,
-                    None,
-                    &request.reason,
-                    ResolvedWriteOptions::default(),
-                    deadline,
-                )
-                .await?;
+                self.endings()
+                    .write_end_marker(
+                        name,
+                        key,
+                        None,
+                        &request.reason,
+                        ResolvedWriteOptions::default(),
+                        deadline,
+                    )
+                    .await?;
                 self.placeholder_session(context.namespace)?
             }
             Err(error) => return Err(error.into()),
@@ -113,7 +114,7 @@ impl RequestCoordinator {
             ResolvedWriteOptions { needs_revocation_receipt: true, ..ResolvedWriteOptions::default() };
         options.client_options.durability =
             self.resolve_write_options(&session.birth.namespace, request.options.clone()).await?.durability;
-        self.merge_tombstone(key, session, &request.reason, options, deadline).await
+        self.endings().merge_tombstone(key, session, &request.reason, options, deadline).await
     }
 
     /// Returns an empty session that outlives the real one. A merge keeps the lower of each time, which is the real one's.
@@ -126,6 +127,7 @@ impl RequestCoordinator {
             namespace: namespace.into(),
             created,
             absolute_deadline_ms: self
+                .policies()
                 .logout_cutoff_ms(created.wall_ms())
                 .saturating_add(SESSION_TIMEOUT_MS_CEILING),
             idle_timeout_ms: self.session_limits.idle_timeout_ms_max,

@@ -2,40 +2,19 @@
 
 use std::borrow::Cow;
 
-use sojourn_model::command::{Changes, Command, Update};
+use sojourn_model::command::{Command, Update};
 use sojourn_model::session::AuthState;
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::Durability;
 
+use super::operation::{TouchSessionRequest, UpdateSessionRequest};
 use super::principals::check_device_name;
-use super::write::{WritePlan, get_or_create_write_plan, needs_listing};
+use super::write::{get_or_create_write_plan, needs_listing};
+use super::write_plan::WritePlan;
 use super::{
     AttemptResult, RequestContext, RequestCoordinator, ResolvedWriteOptions, ResumableRequestState,
     WriteOptions, WriteResult,
 };
-
-/// Changes to a session's content, together with the device name for a login.
-#[derive(Clone, Debug, Default)]
-pub struct SessionChanges {
-    /// The changes to attributes, counters, sets and the login.
-    pub changes: Changes,
-    /// The device name, if the changes include a login. Empty if unknown.
-    pub device: String,
-}
-
-/// A request to change a session's content.
-#[derive(Clone)]
-pub struct UpdateSessionRequest {
-    /// The requested changes, always as a `Command::Update`. Storing the engine's command type lets each
-    /// attempt borrow it instead of copying it.
-    command: Command,
-    /// The device name, if the changes include a login. Empty if unknown.
-    pub device_name: String,
-    /// Whether the response includes the session.
-    pub return_session: bool,
-    /// The write's consistency level, durability, idempotency key and causal token.
-    pub options: WriteOptions,
-}
 
 impl UpdateSessionRequest {
     /// Creates a request that has no device name and does not return the session.
@@ -51,18 +30,6 @@ impl UpdateSessionRequest {
             _ => Cow::default(),
         }
     }
-}
-
-/// A request to mark a session as in use, which extends its idle deadline.
-#[derive(Clone, Default)]
-pub struct TouchSessionRequest {
-    /// A new idle timeout in milliseconds, or `None` to keep the current one.
-    pub idle_timeout_ms: Option<u64>,
-    /// Whether to always move the idle deadline, accurate to the second. If `false`, a touch that would move
-    /// the deadline only slightly is skipped, which saves a write.
-    pub exact_deadline: bool,
-    /// The write's consistency level, durability, idempotency key and causal token.
-    pub options: WriteOptions,
 }
 
 impl RequestCoordinator {

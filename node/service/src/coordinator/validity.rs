@@ -1,47 +1,22 @@
 //! Decides whether a session is valid, based on its record, the presented ID, its policy and its principal.
 
 use bytes::Bytes;
-use sojourn_base::status::{Failure, REVOKE_REASON_METADATA_KEY, REVOKE_REASON_NAMESPACE_LOGOUT, Reason};
-use sojourn_model::directory::SessionEndCause;
-use sojourn_model::directory::policy::history::POLICY_TIMEOUT_REASON;
+use sojourn_base::status::Failure;
 use sojourn_model::session::identity::LoginAgreement;
 use sojourn_model::session::{
-    AuthStateView, Key, Register, Revocation, Rotation, SessionIdSecretHash, SessionIdStatus,
-    SessionValidity, SessionView,
+    AuthStateView, Key, Register, Rotation, SessionIdSecretHash, SessionIdStatus, SessionValidity,
+    SessionView,
 };
 
-use super::endings::{CheckedSession, Ending, PendingEnding, SESSION_LIMIT_REASON, reason_for_cause};
+use super::endings::CheckedSession;
+use super::pending::Ending;
 use super::principals::EffectivePolicy;
 use super::progress::LoadedRecords;
+use super::verdict::{ANY_ID, AccessKind, DenialReason};
 use super::{
     AttemptError, AttemptResult, LiveSessionRecord, RequestCoordinator, RequestedSession,
     ResumableRequestState, WaitReason,
 };
-
-/// The kind of access for which a session's validity is checked.
-#[derive(Clone, Copy)]
-pub(super) enum AccessKind {
-    /// The request reads the session. The hash identifies which of the session's IDs the client presented.
-    Read(SessionIdSecretHash),
-    /// A write, with the hash of the session ID that the client presented.
-    Write(SessionIdSecretHash),
-    /// An access by session key, for which there is no session ID to check.
-    InspectWithoutSessionId,
-    /// Like `InspectWithoutSessionId`, but for an entry of a session list, whose reader enforces the session limit.
-    Listed,
-}
-
-impl AccessKind {
-    fn presented_id(self) -> Option<SessionIdSecretHash> {
-        match self {
-            Self::Read(id) | Self::Write(id) => Some(id),
-            Self::InspectWithoutSessionId | Self::Listed => None,
-        }
-    }
-}
-
-/// Stands for whichever ID is current, in a read by session key. No client can find an ID with this hash.
-pub(super) const ANY_ID: SessionIdSecretHash = SessionIdSecretHash([0xff; 16]);
 
 /// The result of a validity check: a valid session, or the reason for denying it.
 pub(super) type ValidityCheckResult<'r> = Result<ValidSession<'r>, DenialReason>;
@@ -79,32 +54,6 @@ impl<'r> ValidSession<'r> {
             logout_replication_lags: Vec::new(),
         }
     }
-}
-
-/// The reason why a session is not valid for a request.
-pub enum DenialReason {
-    /// This replica has only part of the session's record.
-    LocalRecordIncomplete,
-    /// The session has expired, either by its own timeouts or by shorter timeouts in its namespace's policy.
-    Expired,
-    /// The session was revoked, and its record is a tombstone.
-    Revoked(Option<Revocation>),
-    /// The session exists, but this replica does not recognize the client's session ID as either its current
-    /// ID or one from before a rotation.
-    UnknownSessionId,
-    /// A rotation has replaced the presented ID.
-    ReplacedId {
-        /// The time of the last rotation, in milliseconds since the Unix epoch.
-        rotated_at_ms: u64,
-    },
-    /// All sessions in the session's namespace were revoked at once (a namespace logout).
-    NamespaceRevoked,
-    /// The session was revoked by an operation on its user rather than on the session itself, such as a
-    /// logout of all of the user's sessions.
-    RevokedViaPrincipalRecord(SessionEndCause),
-    /// The session's user has more sessions than allowed. Checks evict such a session first, and then report it as
-    /// revoked instead.
-    OverSessionLimit(Box<PendingEnding>),
 }
 
 impl RequestCoordinator {
@@ -160,7 +109,7 @@ impl RequestCoordinator {
             auth: auth.as_ref(),
             presented_id: access.presented_id().filter(|id| *id != ANY_ID),
         };
-        if let Some(ending) = self.try_find_logout(session, effective, now_ms, loaded)? {
+        if let Some(ending) = self.endings().try_find_logout(session, effective, now_ms, loaded)? {
             return ending.try_report(key, view, loaded).map(Err);
         }
         // This is a `FLUSHDB`, which leaves no tombstones, or a namespace logout in data format 7.
@@ -169,11 +118,13 @@ impl RequestCoordinator {
         {
             return Ok(Err(DenialReason::NamespaceRevoked));
         }
-        let policy_expires_at_ms = self.policy_expiry_ms(effective, view, view.last_seen_ms());
+        let policy_expires_at_ms = self.endings().policy_expiry_ms(effective, view, view.last_seen_ms());
         if is_idle || policy_expires_at_ms.is_some_and(|expiry_ms| now_ms >= expiry_ms) {
             // An idle timeout is final only once the other replicas have been asked for a later touch.
-            let is_final =
-                self.policy_expiry_ms(effective, view, u64::MAX).is_some_and(|expiry_ms| now_ms >= expiry_ms);
+            let is_final = self
+                .endings()
+                .policy_expiry_ms(effective, view, u64::MAX)
+                .is_some_and(|expiry_ms| now_ms >= expiry_ms);
             return if is_final {
                 Ending::PolicyTimeout.try_report(key, view, loaded).map(Err)
             } else {
@@ -184,7 +135,7 @@ impl RequestCoordinator {
             && !matches!(access, AccessKind::Listed)
             && let Some(auth) = auth.as_ref().filter(|auth| !auth.principal.is_empty())
             && let Some(eviction) =
-                self.try_find_eviction(view.namespace(), key, auth, effective, now_ms, loaded)?
+                self.endings().try_find_eviction(view.namespace(), key, auth, effective, now_ms, loaded)?
         {
             return eviction.try_report(key, view, loaded).map(Err);
         }
@@ -283,45 +234,5 @@ pub(super) fn check_presented_id(
         SessionIdStatus::Replaced => Err(DenialReason::for_replaced_id(ids)),
         SessionIdStatus::Unknown if presented == ANY_ID => Ok(false),
         SessionIdStatus::Unknown => Err(DenialReason::UnknownSessionId),
-    }
-}
-
-impl DenialReason {
-    pub(super) fn for_revoked_session(view: &SessionView<'_>) -> Self {
-        Self::Revoked(view.revocation().cloned())
-    }
-
-    pub(super) fn for_replaced_id(ids: &Register<Rotation>) -> Self {
-        Self::ReplacedId {
-            rotated_at_ms: ids.winning_rotation().map_or(0, |rotation| rotation.timestamp().wall_ms()),
-        }
-    }
-
-    /// Converts the denial into the error for the client. The errors for a revoked session and a replaced ID
-    /// also report the server's current time, `now_ms`.
-    pub fn to_failure(&self, now_ms: u64) -> Failure {
-        let revoked = |message| Failure::new(Reason::SessionRevoked, message);
-        match self {
-            Self::LocalRecordIncomplete => Failure::session_partially_replicated(),
-            Self::Expired | Self::UnknownSessionId => Failure::not_found(),
-            Self::Revoked(None) => revoked("the session was revoked"),
-            // Clients see an expiry, as with the session's own timeouts.
-            Self::Revoked(Some(revocation)) if *revocation.reason == *POLICY_TIMEOUT_REASON => {
-                Failure::not_found()
-            }
-            Self::Revoked(Some(revocation)) => revoked("the session was revoked")
-                .with_metadata("revoked_at_ms", revocation.stamp.wall_ms())
-                .with_metadata("answered_at_ms", now_ms)
-                .with_metadata(REVOKE_REASON_METADATA_KEY, &revocation.reason),
-            Self::ReplacedId { rotated_at_ms } => {
-                Failure::session_rotated(*rotated_at_ms).with_metadata("answered_at_ms", now_ms)
-            }
-            Self::NamespaceRevoked => revoked("all sessions in the namespace were revoked")
-                .with_metadata(REVOKE_REASON_METADATA_KEY, REVOKE_REASON_NAMESPACE_LOGOUT),
-            Self::RevokedViaPrincipalRecord(ended) => revoked("the session was revoked")
-                .with_metadata(REVOKE_REASON_METADATA_KEY, reason_for_cause(ended)),
-            Self::OverSessionLimit(_) => revoked("the session was revoked")
-                .with_metadata(REVOKE_REASON_METADATA_KEY, SESSION_LIMIT_REASON),
-        }
     }
 }

@@ -1,8 +1,6 @@
 //! The steps that all session writes share: checking validity, listing a login, committing, and building the
 //! response.
 
-use std::borrow::Cow;
-
 use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::{Changes, Command};
@@ -14,10 +12,11 @@ use sojourn_storage::engine::CommittedWrite;
 use super::attempt::move_failure_to_inner_result;
 use super::denial::InvalidSessionHandler;
 use super::principals::{EffectivePolicy, PendingLogin, SessionListEntryId};
-use super::validity::AccessKind;
+use super::verdict::AccessKind;
+use super::write_plan::{StateBeforeWrite, WritePlan, login_principal_of_command};
 use super::{
     AttemptError, AttemptResult, CausalToken, DenialReason, LiveSession, RequestContext, RequestCoordinator,
-    RequestedSession, ResolvedWriteOptions, ResumableRequestState, WaitReason,
+    RequestedSession, ResumableRequestState, WaitReason,
 };
 
 /// The result of a write to a session.
@@ -33,32 +32,6 @@ pub struct WriteResult {
     /// How long the session stays valid after its last use, in milliseconds. It equals `expires_at_ms` minus
     /// the time of the last touch.
     pub ttl_from_last_use_ms: u64,
-}
-
-/// A write that has passed its validity checks and is ready to commit.
-///
-/// A request that must wait is run again later, and reuses this plan. Repeating the checks would be wrong,
-/// because the first run may already have applied the write.
-pub(super) struct WritePlan<'a> {
-    pub(super) target_session: RequestedSession,
-    pub(super) command: Cow<'a, Command>,
-    pub(super) resolved_options: ResolvedWriteOptions,
-    /// The device name, if the command includes a login. Empty if unknown.
-    pub(super) device_name: &'a str,
-    pub(super) state_before_write: StateBeforeWrite,
-}
-
-/// The session's principal and absolute deadline before a write. A login or revocation needs them to update
-/// the principals' session lists.
-#[derive(Default)]
-pub(super) struct StateBeforeWrite {
-    /// The principal (user) who was logged in before the write. To avoid an allocation, this is left as
-    /// `None` on the fast path, where a write never changes the login.
-    pub(super) principal: Option<String>,
-    /// The session's absolute deadline, in milliseconds since the Unix epoch.
-    pub(super) absolute_deadline_ms: u64,
-    /// The record that a revocation replaces, if it has a login.
-    pub(super) revoked_record: Option<Bytes>,
 }
 
 /// Returns the validated, ready-to-commit write in `saved_plan`. If it is empty, first calls `plan` to fill
@@ -240,12 +213,6 @@ impl RequestCoordinator {
             Err(denial) => Err(AttemptError::Failed(denial.to_failure(now_ms))),
         }
     }
-}
-
-/// Returns the name of the principal that a command logs in. Returns an empty name for a logout, and `None`
-/// if the command does not change the login.
-pub(super) fn login_principal_of_command(command: &Command) -> Option<&str> {
-    command.changes()?.set_auth.as_ref().map(|auth| &*auth.principal)
 }
 
 /// Returns whether a command writes a login or an OIDC claim, by which a logout must be able to find the session.

@@ -95,8 +95,8 @@ impl ReadinessMonitor {
         let mut in_sync = self.replication.watch_in_sync_status();
         let mut admission = self.coordinator.readiness.watch();
         while !self.stopping.is_cancelled() {
-            let is_caught_up = engine.is_caught_up();
-            let is_writable = engine.check_writable().is_ok();
+            let is_caught_up = engine.monitor().is_caught_up();
+            let is_writable = engine.monitor().check_writable().is_ok();
             self.refresh();
             tokio::select! {
                 () = self.stopping.cancelled() => {}
@@ -105,8 +105,8 @@ impl ReadinessMonitor {
                 Ok(()) = connectivity.changed() => {}
                 Ok(()) = in_sync.changed() => {}
                 Ok(()) = admission.changed() => {}
-                () = engine.wait_until_caught_up_or_behind(!is_caught_up) => {}
-                () = engine.wait_for_failure(), if is_writable => {}
+                () = engine.monitor().wait_until_caught_up_or_behind(!is_caught_up) => {}
+                () = engine.monitor().wait_for_failure(), if is_writable => {}
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
@@ -128,7 +128,7 @@ impl ReadinessMonitor {
             sync_problem: self.find_sync_problem(&in_sync).or_else(|| {
                 (!self.access_control.has_cluster_rules()).then_some(Problem::MissingAccessRules)
             }),
-            is_disk_stalled: self.coordinator.engine.is_disk_stalled(),
+            is_disk_stalled: self.coordinator.engine.monitor().is_disk_stalled(),
             is_rejecting_requests: !self.coordinator.readiness.is_ready(),
             audit_failures_of_peers: self.find_audit_failures_of_peers(&region),
             region,
@@ -184,7 +184,7 @@ impl ReadinessMonitor {
         // A disk failure also stops the workers that write to the disk. Check it last, so that it is seen
         // whenever such a worker is.
         let worker = self.coordinator.env.spawn.failed_worker();
-        match self.coordinator.engine.check_writable() {
+        match self.coordinator.engine.monitor().check_writable() {
             Err(EngineError::NotReady { detail }) => Some(Problem::DiskFailed(detail)),
             Err(error) => Some(Problem::DiskFailed(error.to_string())),
             Ok(()) => worker.map(Problem::WorkerStopped),
@@ -194,7 +194,7 @@ impl ReadinessMonitor {
     fn find_sync_problem(&self, in_sync: &InSyncStatus) -> Option<Problem> {
         match in_sync.state() {
             // A failed disk closes the links, and serving alone would be no remedy.
-            InSyncState::NoMajority if self.coordinator.engine.check_writable().is_err() => {
+            InSyncState::NoMajority if self.coordinator.engine.monitor().check_writable().is_err() => {
                 Some(Problem::Excluded(NodeFault::Disk))
             }
             InSyncState::NoMajority => Some(Problem::NoMajority),
@@ -203,11 +203,14 @@ impl ReadinessMonitor {
                 let exclusion = in_sync.excluded.iter().find(|node| node.replica_id == me);
                 Some(Problem::Excluded(exclusion.map(ExcludedNode::fault).unwrap_or_default()))
             }
-            InSyncState::Member | InSyncState::ServingAsMinority => (!self.coordinator.engine.is_caught_up())
-                .then(|| match self.replication.missing_entry_count() {
-                    0 => Problem::AwaitingPeers,
-                    count => Problem::MissingWrites(count),
-                }),
+            InSyncState::Member | InSyncState::ServingAsMinority => {
+                (!self.coordinator.engine.monitor().is_caught_up()).then(|| {
+                    match self.replication.missing_entry_count() {
+                        0 => Problem::AwaitingPeers,
+                        count => Problem::MissingWrites(count),
+                    }
+                })
+            }
         }
     }
 }

@@ -3,7 +3,7 @@
 use sojourn_base::status::Failure;
 use sojourn_model::session::ReplicaId;
 
-use super::dispatch::RoutedRequest;
+use super::request::RoutedRequest;
 use super::{RequestSource, SessionRequestService, ids};
 use crate::coordinator::{CreateSessionRequest, PartitionLocation, RequestedSession, check_namespace};
 
@@ -71,7 +71,7 @@ impl SessionRequestService {
         if source == RequestSource::Peer {
             return Ok(true);
         }
-        let policy = self.coordinator.policy(namespace).await?;
+        let policy = self.coordinator.policies().policy(namespace).await?;
         Ok(policy
             .adopted_ids_allowed
             .map_or(self.coordinator.config.adopted_ids_allowed, |setting| setting == 1))

@@ -5,21 +5,13 @@ use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::session::SessionIdSecretHash;
 
 use super::create::CreateRoute;
+use super::request::RoutedRequest;
 use super::{
     IdOptions, RequestSource, RequestWaitReason, SessionRequest, SessionRequestService, SessionResponse, ids,
 };
 use crate::coordinator::{
     self, Deadline, PartitionLocation, RequestContext, RequestedSession, SessionOperation, check_namespace,
 };
-
-/// The parts of a request that stay the same while it is routed.
-#[derive(Clone, Copy)]
-pub(super) struct RoutedRequest<'a> {
-    pub(super) namespace: &'a str,
-    pub(super) session_id: &'a str,
-    pub(super) source: RequestSource,
-    pub(super) id_options: &'a IdOptions,
-}
 
 impl SessionRequestService {
     /// Completes a request that could not be served without waiting.
@@ -63,8 +55,8 @@ impl SessionRequestService {
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
         // Other replicas may not know a write that this node has applied, so its retry must stay here.
-        let is_behind =
-            !self.coordinator.engine.is_caught_up() && !self.is_retry_of_applied_write(namespace, request);
+        let is_behind = !self.coordinator.engine.monitor().is_caught_up()
+            && !self.is_retry_of_applied_write(namespace, request);
         let SessionRequest { source, session_id, operation } = request;
         let operation = match operation {
             Ok(operation) => operation,

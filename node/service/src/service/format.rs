@@ -9,9 +9,7 @@ use std::time::Duration;
 use sojourn_model::session::Key;
 
 use crate::coordinator::RequestCoordinator;
-
-/// The namespace of the cluster's own records, such as format flags and access rules.
-pub(crate) const INTERNAL_NAMESPACE: &str = "sojourn";
+use crate::coordinator::global_records::INTERNAL_NAMESPACE;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -25,7 +23,7 @@ impl super::SessionRequestService {
     pub fn is_internal_record(&self, key: Key) -> bool {
         self.internal_record_keys.contains(&key)
             || key == self.coordinator.last_backup_key()
-            || self.coordinator.is_erasure_progress_record(key)
+            || self.coordinator.erasures().is_erasure_progress_record(key)
     }
 }
 

@@ -29,7 +29,7 @@ impl SessionRequestService {
         let engine = &coordinator.engine;
         let mut partitions = vec![engine.partition_for_key(&response.session_key)];
         let mut wait = LISTING_WAIT_MAX;
-        if coordinator.policy(namespace).await.is_ok_and(|policy| policy.sessions_max() > 0) {
+        if coordinator.policies().policy(namespace).await.is_ok_and(|policy| policy.sessions_max() > 0) {
             partitions.push(Partition::global(coordinator.partition_count));
             wait = SESSION_LIMIT_WAIT_MAX;
         }

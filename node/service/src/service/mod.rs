@@ -31,6 +31,7 @@ mod previous_store;
 pub(crate) mod protobuf;
 mod record_counts;
 mod request;
+mod resource_watch;
 mod retries;
 mod rotating_keys;
 mod sessions;
@@ -42,8 +43,8 @@ pub mod tokens;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use crate::coordinator::global_records::INTERNAL_NAMESPACE;
 pub use batch::BatchRead;
-pub(crate) use format::INTERNAL_NAMESPACE;
 pub(crate) use forward::SessionIdCipher;
 pub(crate) use id_options::IdOptions;
 pub use ids::is_well_formed_session_id;
@@ -63,10 +64,10 @@ use tokio::sync::Semaphore;
 
 use self::index_secrets::IndexSecrets;
 use self::keys::{RedisKeyService, RedisKeyServiceDependencies};
+use self::resource_watch::watch_resources;
 use self::retries::RetryDetector;
 use self::tokens::ProviderStatuses;
 use crate::access::AccessControl;
-use crate::admission::watch_resources;
 use crate::coordinator::RequestCoordinator;
 
 /// Serves the session requests of the gRPC and Redis front ends.

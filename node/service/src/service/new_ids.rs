@@ -87,7 +87,12 @@ impl SessionRequestService {
             .await;
         // Under a session limit, the login may have evicted another session.
         let has_no_effect = revoked.is_ok()
-            && self.coordinator.policy(context.namespace).await.is_ok_and(|it| it.sessions_max() == 0);
+            && self
+                .coordinator
+                .policies()
+                .policy(context.namespace)
+                .await
+                .is_ok_and(|it| it.sessions_max() == 0);
         let may_retry = has_no_effect && !self.coordinator.readiness.is_ready();
         let reason = if may_retry { Reason::NotReady } else { Reason::TimedOut };
         Failure::new(reason, "no other replica has confirmed the new session, so its ID was not issued")

@@ -5,6 +5,7 @@ use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::Changes;
 use sojourn_model::session::Key;
 
+use super::IdOptions;
 use crate::coordinator::{OperationOutcome, ReadResult, SessionOperation};
 
 /// Whether a request came directly from a client or was forwarded by a peer.
@@ -95,4 +96,13 @@ impl SessionRequest {
             Err(malformed) => malformed.is_logged_in_afterward,
         }
     }
+}
+
+/// The parts of a request that stay the same while it is routed.
+#[derive(Clone, Copy)]
+pub(super) struct RoutedRequest<'a> {
+    pub(super) namespace: &'a str,
+    pub(super) session_id: &'a str,
+    pub(super) source: RequestSource,
+    pub(super) id_options: &'a IdOptions,
 }

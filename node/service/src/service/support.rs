@@ -111,6 +111,7 @@ impl SupportService {
             let mut namespaces = Vec::new();
             for namespace in candidates.into_iter().filter(|it| self.caller.has_role(Role::Read, it)) {
                 if coordinator
+                    .principals()
                     .load_logins(PrincipalName { namespace: &namespace, principal })
                     .await?
                     .is_empty()
@@ -144,7 +145,7 @@ impl SupportService {
         let list = |_| async move {
             name.validate()?;
             coordinator.require_caught_up().await?;
-            let logins = coordinator.load_logins(name).await?;
+            let logins = coordinator.principals().load_logins(name).await?;
             let total = logins.len();
             let page = logins.into_iter().skip(offset).take(SESSIONS_PER_PAGE);
             let sessions = try_join_all(page.map(|login| self.report_session(name, login))).await?;
@@ -165,6 +166,7 @@ impl SupportService {
             let key = key.ok_or_else(|| Failure::invalid_field("reference", "from the list of sessions"))?;
             let wait = RevocationWaitOptions::default();
             coordinator
+                .principals()
                 .revoke_principal_session(name, key, REVOCATION_REASON, logout_options(), wait, deadline)
                 .await
         };
@@ -175,7 +177,13 @@ impl SupportService {
     pub async fn end_all_sessions(&self, name: PrincipalName<'_>) -> Result<LogoutProgress, Failure> {
         let wait = RevocationWaitOptions::default();
         let end = |deadline| {
-            self.service.coordinator.end_sessions_of_principal(name, None, logout_options(), wait, deadline)
+            self.service.coordinator.principals().end_sessions_of_principal(
+                name,
+                None,
+                logout_options(),
+                wait,
+                deadline,
+            )
         };
         let outcome =
             self.run(Method::logout("EndAllSessions", Role::App), name.namespace, None, end).await?;
@@ -201,7 +209,8 @@ impl SupportService {
 
     /// Starts to erase a user.
     pub async fn erase_user(&self, name: PrincipalName<'_>) -> Result<ErasureReceipt, Failure> {
-        let erase = |deadline| self.service.coordinator.erase_principal(name, logout_options(), deadline);
+        let erase =
+            |deadline| self.service.coordinator.erasures().erase_principal(name, logout_options(), deadline);
         let response =
             self.run(Method::logout("ErasePrincipal", Role::App), name.namespace, None, erase).await?;
         Ok(response.receipt.unwrap_or_default())
@@ -209,7 +218,7 @@ impl SupportService {
 
     /// Reports how far an erasure has progressed.
     pub async fn watch_erasure(&self, namespace: &str, token: &str) -> Result<ErasureReceipt, Failure> {
-        let watch = |_| self.service.coordinator.erasure_receipt(namespace, token);
+        let watch = |_| self.service.coordinator.erasures().erasure_receipt(namespace, token);
         self.run(Method::new("WatchErasure", Role::Read), namespace, None, watch).await
     }
 
@@ -266,7 +275,7 @@ impl SupportService {
     }
 
     async fn report_session(&self, name: PrincipalName<'_>, login: Login) -> Result<SessionReport, Failure> {
-        let state = self.service.coordinator.inspect_login(name, &login).await?;
+        let state = self.service.coordinator.principals().inspect_login(name, &login).await?;
         Ok(SessionReport {
             reference: format_reference(login.entry.key),
             device: login.entry.device.to_string(),

@@ -69,7 +69,7 @@ impl SessionRequestService {
                 }
             }
         }
-        (self.coordinator.router.serves_partition(target.partition) && engine.is_caught_up())
+        (self.coordinator.router.serves_partition(target.partition) && engine.monitor().is_caught_up())
             .then_some(target)
     }
 
@@ -137,7 +137,7 @@ impl SessionRequestService {
             && let [(_, chosen), duplicates @ ..] = &candidates.stored[..]
         {
             let duplicates: Vec<_> = duplicates.iter().map(|(target, record)| (target.key, record)).collect();
-            self.coordinator.end_duplicates(chosen, duplicates.into_iter()).await;
+            self.coordinator.endings().end_duplicates(chosen, duplicates.into_iter()).await;
         }
     }
 

@@ -3,39 +3,13 @@
 //! A crash keeps a prefix of the log, so such a record survives whenever a later write does, and it shares that write's
 //! sync. The engine does not interpret them.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use sojourn_model::session::Key;
 
-use super::log::{LogBlock, LogEntryView};
+use super::log::LogEntryView;
+use super::log::local_record_index::LocalRecords;
 use super::shared::EngineShared;
 use super::{Engine, EngineError};
-
-/// The current records, each with the log block that contains it.
-#[derive(Default)]
-pub(super) struct LocalRecords(BTreeMap<Key, (Bytes, u64)>);
-
-impl LocalRecords {
-    /// Call this for each stored block, in order.
-    pub(super) fn replay(&mut self, block: &LogBlock) {
-        for entry in block.local_records() {
-            self.update(entry.record_key, Bytes::copy_from_slice(entry.encoded_change), block.number);
-        }
-    }
-
-    fn update(&mut self, id: Key, value: Bytes, block: u64) {
-        if value.is_empty() {
-            self.0.remove(&id);
-        } else {
-            self.0.insert(id, (value, block));
-        }
-    }
-
-    pub(super) fn oldest_block(&self) -> Option<u64> {
-        self.0.values().map(|(_, block)| *block).min()
-    }
-}
 
 impl Engine {
     /// Unstable. Replaces a local record, or deletes it if `value` is empty. Only data format 13 has such records.
@@ -50,7 +24,7 @@ impl Engine {
     #[doc(hidden)]
     #[must_use]
     pub fn local_records(&self) -> Vec<(Key, Bytes)> {
-        self.shared.local_records.lock().0.iter().map(|(id, (value, _))| (*id, value.clone())).collect()
+        self.shared.local_records.lock().before_block(u64::MAX)
     }
 }
 
@@ -72,8 +46,7 @@ impl EngineShared {
     pub(super) async fn move_local_records_before(&self, end: u64) -> Result<(), EngineError> {
         {
             let mut records = self.local_records.lock();
-            let old = records.0.iter().filter(|(_, (_, block))| *block < end);
-            let old: Vec<_> = old.map(|(id, (value, _))| (*id, value.clone())).collect();
+            let old = records.before_block(end);
             if old.is_empty() {
                 return Ok(());
             }

@@ -15,6 +15,8 @@
 //! | `local_records` | Stores records in the log that never leave this node. |
 //! | `checkpoint` | Writes changed records to the store, and recovers at startup. |
 //! | `namespace_usage` | Estimates the number and size of sessions per namespace (pure). |
+//! | `health` | Reports whether the engine can serve, and its resource usage. |
+//! | `maintenance` | Runs the background workers, and repairs the effects of an old snapshot or a wrong clock. |
 //! | `cleanup` | Removes expired sessions, idle sessions and released partitions. |
 //! | `purge` | Erases outdated data once it reaches the age limit. |
 //! | `disk` | Runs blocking store operations, and handles corrupt records. |
@@ -28,40 +30,37 @@ mod codec;
 mod config;
 mod digest;
 mod disk;
-mod disk_stall;
 mod error;
 mod failures;
 pub(crate) mod feeds;
-mod freshness;
+pub(crate) mod health;
 mod local_records;
 mod log;
+pub(crate) mod maintenance;
 mod namespace_usage;
 mod partition;
 mod purge;
 mod read;
-mod redating;
 mod remote;
-mod resource_usage;
 mod shared;
 mod skew;
-mod stats;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;
 mod trusted_time;
-mod workers;
 pub(crate) mod write;
 
 use std::sync::Arc;
 
-pub use checkpoint::rollback::{DiskHighWaterMark, RollbackAction};
 pub use clock::{ClockError, ClockSkewCheckResult, ClockState};
 pub use config::EngineConfig;
 pub use digest::PartitionDigest;
 pub use error::{EngineError, ReplicaBehindCausalToken};
 pub use feeds::{CommitFeed, RecordKeyReceiver, UnreadEntries};
+pub use health::stats::EngineStats;
 pub use log::{LogEntry, LogPosition};
+pub use maintenance::rollback::{DiskHighWaterMark, RollbackAction};
 pub use namespace_usage::NamespaceUsage;
 pub use read::{LogPage, LogRange, PREFETCH_BATCH_SIZE, Record};
 pub use remote::{AppliedEntries, LogGap, RejectedEntry, WritesInPeerRecords};
@@ -70,7 +69,6 @@ pub use sojourn_model::command::{
     RedisKeyCreationCause, RedisKeyWrite, Reply, RotateSessionId, SetMemberChanges, TtlChange, Update,
 };
 pub use sojourn_model::step::{SessionCommandError, StepContext, StepOutput, step};
-pub use stats::EngineStats;
 pub use write::{CommittedWrite, Durability, ExecuteOptions, LoggedWrite};
 
 #[doc(hidden)]
@@ -80,10 +78,17 @@ use sojourn_model::session::{Key, Partition};
 
 use shared::EngineShared;
 
-/// The storage engine for this node's sessions. It is shared as `Arc<Engine>`, and dropping the last
+use self::feeds::Feeds;
+use self::health::HealthMonitor;
+use self::maintenance::Maintenance;
+
+/// Reads, writes and merges this node's sessions. It is shared as `Arc<Engine>`, and dropping the last
 /// reference stops the background workers.
 pub struct Engine {
     shared: Arc<EngineShared>,
+    feeds: Feeds,
+    monitor: HealthMonitor,
+    maintenance: Maintenance,
 }
 
 impl Drop for Engine {
@@ -93,6 +98,33 @@ impl Drop for Engine {
 }
 
 impl Engine {
+    fn new(shared: Arc<EngineShared>) -> Self {
+        Self {
+            feeds: Feeds { shared: shared.clone() },
+            monitor: HealthMonitor { shared: shared.clone() },
+            maintenance: Maintenance { shared: shared.clone() },
+            shared,
+        }
+    }
+
+    /// Unstable.
+    #[doc(hidden)]
+    pub fn feeds(&self) -> &Feeds {
+        &self.feeds
+    }
+
+    /// Unstable.
+    #[doc(hidden)]
+    pub fn monitor(&self) -> &HealthMonitor {
+        &self.monitor
+    }
+
+    /// Unstable.
+    #[doc(hidden)]
+    pub fn maintenance(&self) -> &Maintenance {
+        &self.maintenance
+    }
+
     /// Returns an estimate of the number and size of a namespace's sessions on this node. After startup, the
     /// estimate is incomplete until the periodic sweep has scanned every partition once.
     #[must_use]

@@ -1,6 +1,7 @@
 //! The state that is shared between the engine's request handlers and its background workers.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
@@ -11,23 +12,23 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::EngineConfig;
-use super::checkpoint::progress::CheckpointProgress;
-use super::checkpoint::rollback::DiskRollbackDetector;
+use super::checkpoint::progress_counters::CheckpointProgress;
 use super::clock::WallClockValidator;
-use super::disk::backlog::DiskBacklog;
 use super::disk::read_queue::DiskReadQueue;
 use super::error::EngineError;
 use super::feeds::commits::CommitRingBuffer;
 use super::feeds::ended_cache::EndedSessionCache;
 use super::feeds::key_feed::BoundedRecordKeyQueue;
-use super::freshness::CaughtUpStatusExpiry;
+use super::health::disk_backlog::DiskBacklog;
+use super::health::freshness::CaughtUpStatusExpiry;
+use super::health::stats::EngineMetricCounters;
+use super::log::local_record_index::LocalRecords;
 use super::log::{LogCapacity, ReplicationLog};
+use super::maintenance::rollback::DiskRollbackDetector;
 use super::namespace_usage::NamespaceUsageTracker;
 use super::partition::{LogoutAndPolicyChangeFilter, PartitionState};
 use super::remote::deferred::DeferredWriteQueue;
 use super::remote::displaced::DisplacedRecords;
-use super::resource_usage::ResourceUsage;
-use super::stats::EngineMetricCounters;
 use super::write::pacing::WritePacing;
 use super::write::stalled::StalledWriteQueue;
 
@@ -68,7 +69,7 @@ pub(super) struct EngineShared {
     /// The number of replicated states whose content was dropped because it belonged to another user.
     pub(super) foreign_write_count: AtomicU64,
     pub(super) displaced_records: Mutex<DisplacedRecords>,
-    pub(super) local_records: Mutex<super::local_records::LocalRecords>,
+    pub(super) local_records: Mutex<LocalRecords>,
     pub(super) serving_majority: Mutex<ServingMajority>,
     pub(super) tombstone_collection_until_ms: AtomicU64,
     pub(super) logouts_applied_until_ms: AtomicU64,
@@ -184,4 +185,13 @@ pub(in crate::engine) struct WriteThrottle {
     /// throttled.
     pub(super) throttled_until_us: AtomicU64,
     pub(super) throttling_ended_notify: Notify,
+}
+
+#[derive(Default)]
+pub(super) struct ResourceUsage {
+    pub(super) disk_percent: AtomicU32,
+    pub(super) record_count: AtomicU64,
+    /// 0 means no limit.
+    pub(super) index_bytes_max: AtomicU64,
+    pub(super) is_memory_exhausted: AtomicBool,
 }

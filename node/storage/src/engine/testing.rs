@@ -111,7 +111,7 @@ impl TestNode {
         };
         let engine = Engine::open(store, self.config.clone(), env).unwrap();
         engine.set_replica_id(ReplicaId(self.replica_id));
-        engine.start_workers();
+        engine.maintenance().start_workers();
         engine
     }
 

@@ -50,11 +50,11 @@ impl SimulatedWorld {
         match effect {
             ExpectedEffect::FaultyClockRead(_) => machine.clock.was_read_during_fault(),
             ExpectedEffect::NodeUnhealthy(_) => {
-                engine.is_some_and(|engine| engine.check_writable().is_err())
+                engine.is_some_and(|engine| engine.monitor().check_writable().is_err())
                     || machine.state == NodeState::Exited
             }
             ExpectedEffect::CorruptionDetected(_) => {
-                engine.is_some_and(|engine| engine.stats().corrupt_records > 0)
+                engine.is_some_and(|engine| engine.monitor().stats().corrupt_records > 0)
             }
             ExpectedEffect::DiskOperationDelayed(_) => machine.disk_latency.delayed_operation_count() > 0,
             ExpectedEffect::NodeReady(_) => machine.state == NodeState::Up,

@@ -147,9 +147,9 @@ impl SimulatedWorld {
         if let Some(entry) = entries.get_mut(index) {
             *entry = poisoned;
         }
-        let rejected_before = engine.stats().refused_entries;
+        let rejected_before = engine.monitor().stats().refused_entries;
         self.schedule_on_node(process, 1_000, move |world| {
-            if engine.stats().refused_entries > rejected_before {
+            if engine.monitor().stats().refused_entries > rejected_before {
                 world.record_event(RunEvent::InvalidEntryRejected { node: process.0 });
             }
         });

@@ -55,7 +55,7 @@ pub(super) async fn handle_request(
 ) -> Option<NodeResponse> {
     let coordinator = weak_world.upgrade()?.lock().running_node(node.process_id())?.coordinator.clone();
     if coordinator.check_ready().is_err()
-        || !node.engine.is_caught_up()
+        || !node.engine.monitor().is_caught_up()
         || !node.membership().serves_traffic(node.replica_identity.replica)
         || coordinator.locate_partition(request.target_session.partition) != PartitionLocation::Here
     {
@@ -141,7 +141,14 @@ async fn execute_request(
         RequestKind::EndSession { principal, options } => {
             let name = PrincipalName { namespace: NAMESPACE, principal: &principal };
             let end = |deadline| {
-                coordinator.revoke_principal_session(name, key, END_SESSION_REASON, options, wait, deadline)
+                coordinator.principals().revoke_principal_session(
+                    name,
+                    key,
+                    END_SESSION_REASON,
+                    options,
+                    wait,
+                    deadline,
+                )
             };
             coordinator.run_with_in_flight_slot(timeout, end).await?
         }
@@ -152,26 +159,28 @@ async fn execute_request(
                 session_id: matches!(claim, OidcClaim::Sid(_)).then(|| claim.value()),
                 subject: matches!(claim, OidcClaim::Sub(_)).then(|| claim.value()),
             };
-            let end = |deadline| coordinator.apply_provider_logout(NAMESPACE, &token, deadline);
+            let end = |deadline| coordinator.principals().apply_provider_logout(NAMESPACE, &token, deadline);
             coordinator.run_with_in_flight_slot(timeout, end).await?;
             return Ok(SuccessfulResponse::Written(Bytes::new()));
         }
         RequestKind::SetPolicy(policy, options) => {
-            let set = |deadline| coordinator.set_policy(NAMESPACE, &policy, options, deadline);
+            let set = |deadline| coordinator.policies().set_policy(NAMESPACE, &policy, options, deadline);
             coordinator.run_with_in_flight_slot(timeout, set).await?;
             return Ok(SuccessfulResponse::Written(Bytes::new()));
         }
         RequestKind::ListSessions { principal } => {
             let name = PrincipalName { namespace: NAMESPACE, principal: &principal };
             coordinator
-                .run_with_in_flight_slot(timeout, |deadline| coordinator.list_sessions(name, deadline))
+                .run_with_in_flight_slot(timeout, |deadline| {
+                    coordinator.principals().list_sessions(name, deadline)
+                })
                 .await?;
             return Ok(SuccessfulResponse::Listed);
         }
         RequestKind::GlobalLogout { principal, keeps_session, options } => {
             let principal_name = PrincipalName { namespace: NAMESPACE, principal: &principal };
             let end = |deadline| {
-                coordinator.revoke_all_sessions(
+                coordinator.principals().revoke_all_sessions(
                     principal_name,
                     keeps_session.then_some(key),
                     options,
@@ -182,8 +191,9 @@ async fn execute_request(
             coordinator.run_with_in_flight_slot(timeout, end).await?
         }
         RequestKind::NamespaceLogout(options) => {
-            let end =
-                |deadline| coordinator.revoke_all_sessions_in_namespace(NAMESPACE, options, wait, deadline);
+            let end = |deadline| {
+                coordinator.policies().revoke_all_sessions_in_namespace(NAMESPACE, options, wait, deadline)
+            };
             coordinator.run_with_in_flight_slot(timeout, end).await?
         }
     };

@@ -61,7 +61,7 @@ impl ReplicationContext {
             ack: intent.needs_sync || intent.needs_confirmations,
             skips_duplicate: publisher == Publisher::Replica,
         };
-        engine.check_writable()?;
+        engine.monitor().check_writable()?;
         let mut published: Vec<(Key, Partition, Dot)> = Vec::with_capacity(writes.len());
         let mut last_block = 0;
         let mut bytes = 0;

@@ -4,26 +4,30 @@ use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_model::session::{Key, SessionView};
 
+use super::Endings;
 use crate::coordinator::principals::SessionListEntryId;
-use crate::coordinator::{Deadline, PrincipalName, RequestCoordinator};
+use crate::coordinator::{Deadline, PrincipalName};
 
-impl RequestCoordinator {
+impl Endings<'_> {
     /// Ends each live duplicate if `chosen` is a tombstone. Requests by ID already ignore it, but its tokens would stay
     /// valid, the previous release would serve it, and it could outlive that tombstone. Otherwise, counts them.
     pub(crate) async fn end_duplicates(
-        &self,
+        self,
         chosen: &Bytes,
         duplicates: impl Iterator<Item = (Key, &Bytes)>,
     ) {
-        let Ok(view) = SessionView::open(chosen, &self.decode_limits) else { return };
+        let Ok(view) = SessionView::open(chosen, &self.coordinator.decode_limits) else { return };
         let Some(revocation) = view.revocation() else {
             let is_live = |(_, record): &(Key, &Bytes)| {
-                SessionView::open(record, &self.decode_limits).is_ok_and(|view| !view.has_ended())
+                SessionView::open(record, &self.coordinator.decode_limits).is_ok_and(|view| !view.has_ended())
             };
-            return self.counters.add_ignored_duplicates(duplicates.filter(is_live).count() as u64);
+            return self
+                .coordinator
+                .counters
+                .add_ignored_duplicates(duplicates.filter(is_live).count() as u64);
         };
         // The request may have spent its own time waiting for other regions.
-        let deadline = Deadline::after(None, &self.config, &*self.env.clock);
+        let deadline = Deadline::after(None, &self.coordinator.config, &*self.coordinator.env.clock);
         for (key, record) in duplicates {
             if let Err(failure) = self.end_duplicate(key, record, &revocation.reason, deadline).await {
                 // The next request for the ID tries again.
@@ -33,13 +37,13 @@ impl RequestCoordinator {
     }
 
     async fn end_duplicate(
-        &self,
+        self,
         key: Key,
         record: &Bytes,
         reason: &str,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let mut view = SessionView::open(record, &self.decode_limits)?;
+        let mut view = SessionView::open(record, &self.coordinator.decode_limits)?;
         if view.has_ended() {
             return Ok(());
         }
@@ -47,7 +51,9 @@ impl RequestCoordinator {
         let name = PrincipalName { namespace: view.namespace(), principal };
         self.end_session_by_key(name, key, Some(record), reason, deadline).await?;
         if !principal.is_empty() {
-            self.remove_from_session_list(&SessionListEntryId::new(name.namespace, principal, key), deadline)
+            self.coordinator
+                .principals()
+                .remove_from_session_list(&SessionListEntryId::new(name.namespace, principal, key), deadline)
                 .await;
         }
         Ok(())

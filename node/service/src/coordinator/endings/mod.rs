@@ -10,40 +10,23 @@ mod scan_progress;
 mod status;
 mod tombstone;
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use sojourn_base::status::{Failure, REVOKE_REASON_NAMESPACE_LOGOUT};
 use sojourn_model::directory::SessionEndCause;
 use sojourn_model::directory::policy::history::POLICY_TIMEOUT_REASON;
 use sojourn_model::directory::provider_logout::PROVIDER_LOGOUT_REASON;
-use sojourn_model::internal::erasure::ERASURE_REASON;
 use sojourn_model::session::identity::LOGIN_CONFLICT_REASON;
 use sojourn_model::session::{Key, SessionView};
+use sojourn_storage::engine::Engine;
 
 pub(crate) use self::renamed_keys::RedisLoginId;
 pub(super) use self::rules::CheckedSession;
 pub(crate) use self::tombstone::EndedKeyListener;
-use super::principals::{DisplacedSessions, PrincipalName};
-use super::progress::{LoadedRecords, WaitResult};
+use super::end_reasons::{GLOBAL_LOGOUT_REASON, reason_for_cause};
+use super::pending::{Ending, PendingEnding, Step};
+use super::principals::PrincipalName;
+use super::progress::LoadedRecords;
 use super::{AttemptError, AttemptResult, Deadline, DenialReason, RequestCoordinator, WaitReason};
-
-pub(super) const GLOBAL_LOGOUT_REASON: &str = "everywhere";
-pub(super) const SESSION_LIMIT_REASON: &str = "sessions_max";
-
-/// Why a session whose record is still live has ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
-    LoginConflict,
-    NamespaceLogout,
-    PolicyTimeout,
-    ProviderLogout,
-    /// An end marker with this reason names the session.
-    Marker(Arc<str>),
-    Principal(SessionEndCause),
-    /// A global logout has ended only the presented ID, so the session gets no tombstone.
-    AnotherIdWasKept,
-}
 
 impl Ending {
     fn reason(&self) -> &str {
@@ -94,87 +77,30 @@ impl Ending {
     }
 }
 
-pub(super) fn reason_for_cause(cause: &SessionEndCause) -> &str {
-    match cause {
-        SessionEndCause::Everywhere => GLOBAL_LOGOUT_REASON,
-        SessionEndCause::ByName { reason } => reason,
-        SessionEndCause::BySessionsMax => SESSION_LIMIT_REASON,
-    }
-}
-
-/// Returns whether nodes give `reason` to the tombstones that they write for a logout of many sessions, or a limit.
-#[must_use]
-pub fn is_reason_of_indirect_logout(reason: &str) -> bool {
-    [
-        GLOBAL_LOGOUT_REASON,
-        ERASURE_REASON,
-        SESSION_LIMIT_REASON,
-        REVOKE_REASON_NAMESPACE_LOGOUT,
-        PROVIDER_LOGOUT_REASON,
-    ]
-    .contains(&reason)
-}
-
-/// The writes that must precede the verdict on a session.
-pub struct PendingEnding(Step);
-
-impl PendingEnding {
-    /// Returns whether the session has probably ended. Otherwise, the step only has to find out.
-    pub(super) fn is_likely(&self) -> bool {
-        !matches!(self.0, Step::EnforceLimit { sharded_session: Some(_), .. })
-    }
-}
-
-enum Step {
-    Tombstone {
-        key: Key,
-        record: Bytes,
-        ending: Ending,
-    },
-    EndRenamedKeys {
-        key: Key,
-        record: Bytes,
-    },
-    /// The session seems to exceed its principal's limit, but newer sessions may have ended.
-    EnforceLimit {
-        namespace: String,
-        principal: String,
-        /// Set instead if the global list lacks the session, whose login may precede the limit.
-        sharded_session: Option<Key>,
-    },
-    EvictDisplaced(DisplacedSessions),
-}
-
 impl From<Step> for WaitReason {
     fn from(step: Step) -> Self {
         Self::SessionEviction(Box::new(PendingEnding(step)))
     }
 }
 
-/// The results of one request's [`PendingEnding`]s.
-#[derive(Default)]
-pub(super) struct EndingProgress {
-    tombstone: WaitResult,
-    renamed_keys: WaitResult,
-    evicted_sessions: WaitResult<Vec<Key>>,
-    displaced_sessions: WaitResult,
-}
-
-impl EndingProgress {
-    pub(super) fn has_tombstone(&self) -> bool {
-        self.tombstone.is_finished()
-    }
-
-    /// Returns `MustWait` until the sessions have been evicted.
-    pub(super) fn try_evict(&self, displaced: &DisplacedSessions) -> AttemptResult<()> {
-        let step = || Step::EvictDisplaced(displaced.clone()).into();
-        self.displaced_sessions.result_or_must_wait_error(step).copied()
-    }
+/// Finds out whether a logout, a limit or a policy has ended a session, and writes its tombstone.
+#[derive(Clone, Copy)]
+pub struct Endings<'c> {
+    coordinator: &'c RequestCoordinator,
+    engine: &'c Engine,
 }
 
 impl RequestCoordinator {
+    /// Unstable.
+    #[doc(hidden)]
+    pub fn endings(&self) -> Endings<'_> {
+        Endings { coordinator: self, engine: &self.engine }
+    }
+}
+
+impl Endings<'_> {
     pub(super) async fn finalize_ending(
-        &self,
+        self,
         pending: PendingEnding,
         loaded: &mut LoadedRecords,
         deadline: Deadline,
@@ -193,12 +119,21 @@ impl RequestCoordinator {
             Step::EnforceLimit { namespace, principal, sharded_session } => {
                 let name = PrincipalName { namespace: &namespace, principal: &principal };
                 loaded.ending.evicted_sessions.set_result(match sharded_session {
-                    Some(key) => Box::pin(self.enforce_limit_on_sharded_session(name, key, deadline)).await,
-                    None => Box::pin(self.enforce_session_limit(name, deadline)).await,
+                    Some(key) => {
+                        Box::pin(
+                            self.coordinator
+                                .principals()
+                                .enforce_limit_on_sharded_session(name, key, deadline),
+                        )
+                        .await
+                    }
+                    None => {
+                        Box::pin(self.coordinator.principals().enforce_session_limit(name, deadline)).await
+                    }
                 });
             }
             Step::EvictDisplaced(displaced) => {
-                self.evict_displaced_sessions(displaced, deadline).await;
+                self.coordinator.principals().evict_displaced_sessions(displaced, deadline).await;
                 loaded.ending.displaced_sessions.set_result(Ok(()));
             }
         }
@@ -206,18 +141,14 @@ impl RequestCoordinator {
     }
 
     /// Returns the first write that checking a session would make, without making it.
-    async fn find_pending_step(
-        &self,
-        key: Key,
-        record: &Bytes,
-        now_ms: u64,
-    ) -> Result<Option<Step>, Failure> {
-        self.run_request_with_default_deadline(|progress| {
-            match self.try_check_session_validity(key, record, now_ms, progress) {
-                Err(AttemptError::MustWait(WaitReason::SessionEviction(pending))) => Ok(Some(pending.0)),
-                verdict => verdict.map(|_| None),
-            }
-        })
-        .await
+    async fn find_pending_step(self, key: Key, record: &Bytes, now_ms: u64) -> Result<Option<Step>, Failure> {
+        self.coordinator
+            .run_request_with_default_deadline(|progress| {
+                match self.coordinator.try_check_session_validity(key, record, now_ms, progress) {
+                    Err(AttemptError::MustWait(WaitReason::SessionEviction(pending))) => Ok(Some(pending.0)),
+                    verdict => verdict.map(|_| None),
+                }
+            })
+            .await
     }
 }

@@ -12,9 +12,10 @@ use sojourn_model::command::Changes;
 use sojourn_model::directory::period::PRINCIPAL_RECORD_TIME_BUCKET_MS;
 use sojourn_model::session::{AuthStateView, Key, RedisKeyGeneration, SessionView};
 
-use super::{Ending, Step};
+use super::Endings;
+use crate::coordinator::pending::{Ending, Step};
 use crate::coordinator::progress::LoadedRecords;
-use crate::coordinator::{AttemptResult, RequestCoordinator, ResolvedWriteOptions};
+use crate::coordinator::{AttemptResult, ResolvedWriteOptions};
 
 /// Starts the authentication method of a renamed key's login. A [`RedisLoginId`] follows it.
 const RENAMED_METHOD_PREFIX: &str = "redis.rename:";
@@ -48,28 +49,29 @@ impl RedisLoginId {
     }
 }
 
-impl RequestCoordinator {
+impl Endings<'_> {
     /// Returns the ending of a renamed key whose session was logged out under another name.
     pub(super) fn try_find_logout_under_other_name(
-        &self,
+        self,
         view: &SessionView<'_>,
         auth: &AuthStateView<'_>,
         loaded: &LoadedRecords,
     ) -> AttemptResult<Option<Ending>> {
         let Some(login) = RedisLoginId::inherited_by(auth) else { return Ok(None) };
-        let records = &self.principals_and_policies;
+        let records = &self.coordinator.principals_and_policies;
         let record = records.try_read_record(records.ended_login_key(view.namespace(), &login.0), loaded)?;
         Ok(record.map(|_| Ending::Marker(RENAMED_KEY_REASON.into())))
     }
 
     /// Like [`Self::end_renamed_keys`], but returns `MustWait` until it has finished.
     pub(in crate::coordinator) fn try_end_renamed_keys(
-        &self,
+        self,
         key: Key,
         loaded: &LoadedRecords,
     ) -> AttemptResult<()> {
-        if let Some(record) = loaded.try_get_encoded_state(&self.engine, key)?
-            && RedisLoginId::from_record(key, SessionView::open(&record, &self.decode_limits)?)?.is_some()
+        if let Some(record) = loaded.try_get_encoded_state(self.engine, key)?
+            && RedisLoginId::from_record(key, SessionView::open(&record, &self.coordinator.decode_limits)?)?
+                .is_some()
         {
             loaded
                 .ending
@@ -81,21 +83,28 @@ impl RequestCoordinator {
 
     /// Ends the keys that share the login in `record`, the state of a session before its logout. A failure must not
     /// prevent that logout, so it is only logged.
-    pub(crate) async fn end_renamed_keys(&self, key: Key, record: &Bytes) {
+    pub(crate) async fn end_renamed_keys(self, key: Key, record: &Bytes) {
         if let Err(failure) = Box::pin(self.record_ended_login(key, record)).await {
             sojourn_base::warn!(reason = failure.reason().as_str(), "cannot extend a logout to renamed keys");
         }
     }
 
-    async fn record_ended_login(&self, key: Key, record: &Bytes) -> Result<(), Failure> {
-        let view = SessionView::open(record, &self.decode_limits)?;
+    async fn record_ended_login(self, key: Key, record: &Bytes) -> Result<(), Failure> {
+        let view = SessionView::open(record, &self.coordinator.decode_limits)?;
         let namespace = view.namespace();
         let Some(login) = RedisLoginId::from_record(key, view)? else { return Ok(()) };
-        let record_key = self.principals_and_policies.ended_login_key(namespace, &login.0);
+        let record_key = self.coordinator.principals_and_policies.ended_login_key(namespace, &login.0);
         // The record is collected much earlier, once the daily scans have given the renamed keys their own tombstones.
         let record = (record_key, self.engine.trusted_wall_ms()? + PRINCIPAL_RECORD_TIME_BUCKET_MS);
         let options = ResolvedWriteOptions::default();
-        self.upsert_expiring_record(namespace, record, Changes::default(), options, self.default_deadline())
+        self.coordinator
+            .upsert_expiring_record(
+                namespace,
+                record,
+                Changes::default(),
+                options,
+                self.coordinator.default_deadline(),
+            )
             .await
             .map(drop)
     }

@@ -7,11 +7,13 @@ use sojourn_model::internal::erasure::ERASURE_REASON;
 use sojourn_model::session::retention::UNLIMITED_TIMEOUT_MS;
 use sojourn_model::session::{AuthStateView, Key, RedisKeyGeneration, SessionIdSecretHash, SessionView};
 
-use super::{Ending, SESSION_LIMIT_REASON, Step};
+use super::Endings;
+use crate::coordinator::AttemptResult;
+use crate::coordinator::end_reasons::SESSION_LIMIT_REASON;
+use crate::coordinator::pending::{Ending, Step};
 use crate::coordinator::principals::{EffectivePolicy, PrincipalDataToLoad};
 use crate::coordinator::progress::LoadedRecords;
-use crate::coordinator::{AttemptResult, RequestCoordinator};
-use crate::service::keys::shards::is_shard;
+use crate::shard_fields::is_shard;
 
 /// The session for which a logout is sought.
 #[derive(Clone, Copy)]
@@ -23,11 +25,11 @@ pub(in crate::coordinator) struct CheckedSession<'a, 'r> {
     pub(in crate::coordinator) presented_id: Option<SessionIdSecretHash>,
 }
 
-impl RequestCoordinator {
+impl Endings<'_> {
     /// Returns the logout that has ended a session, if any.
     #[inline(always)]
     pub(in crate::coordinator) fn try_find_logout(
-        &self,
+        self,
         session: CheckedSession<'_, '_>,
         effective: &EffectivePolicy,
         now_ms: u64,
@@ -48,23 +50,24 @@ impl RequestCoordinator {
     }
 
     #[inline(always)]
-    pub(super) fn may_predate_expired_logout(&self, view: &SessionView<'_>, now_ms: u64) -> bool {
+    pub(super) fn may_predate_expired_logout(self, view: &SessionView<'_>, now_ms: u64) -> bool {
         now_ms.saturating_sub(view.created().wall_ms()) > PRINCIPAL_RECORD_TIME_BUCKET_MS
-            && self.engine.keeps_expired_logouts(now_ms)
+            && self.engine.maintenance().keeps_expired_logouts(now_ms)
     }
 
     /// Repeats the checks of all periods since the login, which a session on an absent node has missed. It must not
     /// start earlier, because a login records only the logouts that are current at its time.
     #[cold]
     fn try_find_expired_logout(
-        &self,
+        self,
         session: CheckedSession<'_, '_>,
         effective: &EffectivePolicy,
         now_ms: u64,
         loaded: &LoadedRecords,
     ) -> AttemptResult<Option<Ending>> {
         let view = session.view;
-        let login_ms = SessionView::open(view.record(), &self.decode_limits)?.login_written_at_ms()?;
+        let login_ms =
+            SessionView::open(view.record(), &self.coordinator.decode_limits)?.login_written_at_ms()?;
         let mut check_ms = login_ms.max(view.created().wall_ms());
         while check_ms < now_ms {
             if let Some(ending) = self.try_find_logout_as_of(session, effective, check_ms, loaded)? {
@@ -78,7 +81,7 @@ impl RequestCoordinator {
     /// Searches the logout records that are current at `now_ms`.
     #[inline(always)]
     fn try_find_logout_as_of(
-        &self,
+        self,
         session: CheckedSession<'_, '_>,
         effective: &EffectivePolicy,
         now_ms: u64,
@@ -86,14 +89,16 @@ impl RequestCoordinator {
     ) -> AttemptResult<Option<Ending>> {
         let CheckedSession { view, key, auth, presented_id } = session;
         let has_provider_logouts = effective.policy.has_provider_logouts;
-        let records = &self.principals_and_policies;
+        let records = &self.coordinator.principals_and_policies;
         // A session that has ever had a login keeps at least an empty one, so other records need no search.
         if (auth.is_some() || has_provider_logouts)
             && let Some(reason) = records.try_get_end_marker_reason(key, view.created(), now_ms, loaded)?
         {
             return Ok(Some(Ending::Marker(reason)));
         }
-        if has_provider_logouts && self.try_check_provider_logouts(view, now_ms, loaded)? {
+        if has_provider_logouts
+            && self.coordinator.principals().try_check_provider_logouts(view, now_ms, loaded)?
+        {
             return Ok(Some(Ending::ProviderLogout));
         }
         let Some(auth) = auth else { return Ok(None) };
@@ -101,7 +106,7 @@ impl RequestCoordinator {
             return self.try_find_erasure_of_last_user(session, auth, now_ms, loaded);
         }
         let locator = records.principal_record_locator(view.namespace(), auth.attributed_user());
-        let limits = &self.decode_limits;
+        let limits = &self.coordinator.decode_limits;
         let ending = records.try_find_logout(locator, now_ms, loaded, |logouts| {
             let seen = &*logouts.logouts_before_login(&auth.seen_global_logouts, view.record(), limits)?;
             if let Some(cause) = logouts.end_cause_from_logouts_seen_at_login(&key, seen, 0, now_ms) {
@@ -119,18 +124,18 @@ impl RequestCoordinator {
 
     /// A session that its user has left survives that user's logouts, but its content does not survive their erasure.
     fn try_find_erasure_of_last_user(
-        &self,
+        self,
         CheckedSession { view, key, .. }: CheckedSession<'_, '_>,
         auth: &AuthStateView<'_>,
         now_ms: u64,
         loaded: &LoadedRecords,
     ) -> AttemptResult<Option<Ending>> {
-        let limits = &self.decode_limits;
+        let limits = &self.coordinator.decode_limits;
         let user = SessionView::open(view.record(), limits)?.last_user()?;
         if user.is_empty() {
             return Ok(None);
         }
-        let records = &self.principals_and_policies;
+        let records = &self.coordinator.principals_and_policies;
         records.try_find_logout(
             records.principal_record_locator(view.namespace(), user),
             now_ms,
@@ -147,7 +152,7 @@ impl RequestCoordinator {
     /// login of its predecessor, and is as old as that.
     #[inline(always)]
     fn began_before(
-        &self,
+        self,
         view: &SessionView<'_>,
         auth: Option<&AuthStateView<'_>>,
         cutoff_ms: u64,
@@ -155,13 +160,14 @@ impl RequestCoordinator {
         let created_ms = view.created().wall_ms();
         let has_older_login = auth.is_some_and(|auth| (1..cutoff_ms).contains(&auth.auth_time_ms))
             && view.redis_key_generation() != RedisKeyGeneration::NONE
-            && SessionView::open(view.record(), &self.decode_limits)?.login_written_at_ms()? == created_ms;
+            && SessionView::open(view.record(), &self.coordinator.decode_limits)?.login_written_at_ms()?
+                == created_ms;
         Ok(earliest_creation_ms(view) < cutoff_ms || has_older_login)
     }
 
     /// Returns the eviction of a session that exceeds its principal's limit, if it does.
     pub(in crate::coordinator) fn try_find_eviction(
-        &self,
+        self,
         namespace: &str,
         key: Key,
         auth: &AuthStateView<'_>,
@@ -172,7 +178,7 @@ impl RequestCoordinator {
         let evicted = &loaded.ending.evicted_sessions;
         let mut sharded_session = None;
         if !evicted.is_finished() {
-            let records = &self.principals_and_policies;
+            let records = &self.coordinator.principals_and_policies;
             let locator = records.principal_record_locator(namespace, auth.principal);
             let list =
                 records.try_get_principal(locator, PrincipalDataToLoad::SessionList, now_ms, loaded)?;
@@ -209,21 +215,23 @@ impl RequestCoordinator {
     /// Returns when the namespace's policy expires a session that was last touched at `last_seen_ms`.
     #[inline]
     pub(in crate::coordinator) fn policy_expiry_ms(
-        &self,
+        self,
         effective: &EffectivePolicy,
         view: &SessionView<'_>,
         last_seen_ms: u64,
     ) -> Option<u64> {
         let expiry_ms = effective.history.expiry_ms(&effective.policy, view, last_seen_ms, || {
-            let membership = self.router.membership();
-            let replicas = membership.layout.replicas_for_reads(self.policy_and_principal_partition());
+            let membership = self.coordinator.router.membership();
+            let replicas =
+                membership.layout.replicas_for_reads(self.coordinator.policy_and_principal_partition());
             effective
                 .history
                 .enforced_since_ms(replicas.into_iter().flatten().map(|(region, _)| region.as_str()))
         })?;
         // A shard lives as long as its key, and is not touched with it. Only a record without a TTL can be one.
         let is_exempt = view.idle_timeout_ms() == UNLIMITED_TIMEOUT_MS
-            && SessionView::open(view.record(), &self.decode_limits).and_then(is_shard) == Ok(true);
+            && SessionView::open(view.record(), &self.coordinator.decode_limits).and_then(is_shard)
+                == Ok(true);
         (!is_exempt).then_some(expiry_ms)
     }
 }

@@ -11,10 +11,11 @@ use sojourn_model::session::{Key, RedisKeyGeneration, Session, SessionView};
 use sojourn_replication::Consistency;
 
 use super::PrincipalName;
+use super::Principals;
 use super::list::{LOGIN_IN_FLIGHT_MS, precedes_reuse_of_key};
-use crate::coordinator::endings::{GLOBAL_LOGOUT_REASON, SESSION_LIMIT_REASON, reason_for_cause};
-use crate::coordinator::validity::AccessKind;
-use crate::coordinator::{Deadline, DenialReason, RequestCoordinator};
+use crate::coordinator::end_reasons::{GLOBAL_LOGOUT_REASON, SESSION_LIMIT_REASON, reason_for_cause};
+use crate::coordinator::verdict::AccessKind;
+use crate::coordinator::{Deadline, DenialReason};
 
 /// How long to wait for all replicas of a session, and then for those of this region.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -57,31 +58,34 @@ impl LoginState {
     }
 }
 
-impl RequestCoordinator {
+impl Principals<'_> {
     /// Returns a principal's recent logins, starting with those that may be active.
-    pub(crate) async fn load_logins(&self, name: PrincipalName<'_>) -> Result<Vec<Login>, Failure> {
+    pub(crate) async fn load_logins(self, name: PrincipalName<'_>) -> Result<Vec<Login>, Failure> {
         let now_ms = self.engine.trusted_wall_ms()?;
-        let shards = self.read_all_shards(self.list_of(name), self.default_deadline()).await?;
-        self.run_request_with_default_deadline(|progress| {
-            let mut records = Vec::new();
-            for key in self.list_of(name).record_keys(now_ms) {
-                if let Some(record) =
-                    self.principals_and_policies.try_read_record(key, &progress.loaded_records)?
-                {
-                    records.push(Session::decode(&record, &self.decode_limits)?);
+        let shards = self.read_all_shards(self.list_of(name), self.coordinator.default_deadline()).await?;
+        self.coordinator
+            .run_request_with_default_deadline(|progress| {
+                let mut records = Vec::new();
+                for key in self.list_of(name).record_keys(now_ms) {
+                    if let Some(record) = self
+                        .coordinator
+                        .principals_and_policies
+                        .try_read_record(key, &progress.loaded_records)?
+                    {
+                        records.push(Session::decode(&record, &self.coordinator.decode_limits)?);
+                    }
                 }
-            }
-            for (_, shard) in &shards {
-                records.push(Session::decode(shard, &self.decode_limits)?);
-            }
-            Ok(read_logins(&records, now_ms))
-        })
-        .await
+                for (_, shard) in &shards {
+                    records.push(Session::decode(shard, &self.coordinator.decode_limits)?);
+                }
+                Ok(read_logins(&records, now_ms))
+            })
+            .await
     }
 
     /// Determines a login's state. Like any read, it writes the tombstone of a session that a logout has ended.
     pub(crate) async fn inspect_login(
-        &self,
+        self,
         name: PrincipalName<'_>,
         login: &Login,
     ) -> Result<LoginState, Failure> {
@@ -90,7 +94,9 @@ impl RequestCoordinator {
         let now_ms = self.engine.trusted_wall_ms()?;
         let (record, has_all_replicas) = match self.fetch_from_all_replicas(entry.key, now_ms).await {
             Ok(record) => (record, true),
-            Err(_) => (self.fetch_session_state(entry.key, FETCH_TIMEOUT).await.ok().flatten(), false),
+            Err(_) => {
+                (self.coordinator.fetch_session_state(entry.key, FETCH_TIMEOUT).await.ok().flatten(), false)
+            }
         };
         let in_flight_until_ms = entry.login_ms.saturating_add(LOGIN_IN_FLIGHT_MS);
         let may_arrive = !has_all_replicas || login.is_listed && now_ms <= in_flight_until_ms;
@@ -100,7 +106,7 @@ impl RequestCoordinator {
             LoginState::CauseUnknown
         };
         let Some(record) = record else { return Ok(absent) };
-        let view = SessionView::open(&record, &self.decode_limits)?;
+        let view = SessionView::open(&record, &self.coordinator.decode_limits)?;
         if !view.has_full_session_state() || precedes_reuse_of_key(&view, entry) {
             return Ok(absent);
         }
@@ -121,18 +127,28 @@ impl RequestCoordinator {
     }
 
     /// Returns the merged state of all replicas, or fails if one does not respond.
-    async fn fetch_from_all_replicas(&self, key: Key, now_ms: u64) -> Result<Option<Bytes>, Failure> {
-        if !self.stores_session(key) {
-            return self.fetch_and_merge_states(key, Consistency::All, FETCH_TIMEOUT).await;
+    async fn fetch_from_all_replicas(self, key: Key, now_ms: u64) -> Result<Option<Bytes>, Failure> {
+        if !self.coordinator.endings().stores_session(key) {
+            return self.coordinator.fetch_and_merge_states(key, Consistency::All, FETCH_TIMEOUT).await;
         }
-        let deadline = Deadline::after(Some(FETCH_TIMEOUT), &self.config, &*self.env.clock);
-        self.merge_state_from_replicas(self.session_target_from_key(key), Consistency::All, deadline).await?;
-        self.end_if_idle_by_policy(key, now_ms, self.default_deadline()).await?;
-        self.fetch_session_state(key, FETCH_TIMEOUT).await
+        let deadline =
+            Deadline::after(Some(FETCH_TIMEOUT), &self.coordinator.config, &*self.coordinator.env.clock);
+        self.coordinator
+            .merge_state_from_replicas(
+                self.coordinator.session_target_from_key(key),
+                Consistency::All,
+                deadline,
+            )
+            .await?;
+        self.coordinator
+            .endings()
+            .end_if_idle_by_policy(key, now_ms, self.coordinator.default_deadline())
+            .await?;
+        self.coordinator.fetch_session_state(key, FETCH_TIMEOUT).await
     }
 
     async fn judge_login(
-        &self,
+        self,
         name: PrincipalName<'_>,
         login: &Login,
         record: &Bytes,
@@ -141,10 +157,12 @@ impl RequestCoordinator {
     ) -> Result<LoginState, Failure> {
         // A session that has certainly expired must not be attributed to a later logout.
         let access = if has_all_replicas { AccessKind::InspectWithoutSessionId } else { AccessKind::Listed };
-        let check = |progress: &_| self.try_find_denial(login.entry.key, record, access, now_ms, progress);
-        let denial = self.run_request_with_default_deadline(check).await?;
-        let effective = self.load_effective_policy(name.namespace).await?;
-        let view = SessionView::open(record, &self.decode_limits)?;
+        let check = |progress: &_| {
+            self.coordinator.try_find_denial(login.entry.key, record, access, now_ms, progress)
+        };
+        let denial = self.coordinator.run_request_with_default_deadline(check).await?;
+        let effective = self.coordinator.policies().load_effective_policy(name.namespace).await?;
+        let view = SessionView::open(record, &self.coordinator.decode_limits)?;
         let last_seen_ms = view.last_seen_ms();
         let ended_at_ms = view.expires_at_ms();
         let created_ms = view.created().wall_ms();

@@ -10,15 +10,16 @@ use sojourn_model::directory::{Principal, SessionListEntry};
 use sojourn_model::internal::versions::NEVER_RULE_CODE;
 use sojourn_model::session::{Key, RedisKeyGeneration, SessionView};
 
+use super::Principals;
 use super::{PrincipalDataToLoad, PrincipalName};
-use crate::coordinator::validity::AccessKind;
-use crate::coordinator::{DenialReason, RequestCoordinator};
+use crate::coordinator::DenialReason;
+use crate::coordinator::verdict::AccessKind;
 
 /// How long after its list entry a login may still be on its way to the session's record, in milliseconds.
-pub(super) const LOGIN_IN_FLIGHT_MS: u64 = 60_000;
+pub(in crate::coordinator) const LOGIN_IN_FLIGHT_MS: u64 = 60_000;
 
 /// What this region knows about a listed session. The bytes are the session's record.
-pub(super) enum EntryState {
+pub(in crate::coordinator) enum EntryState {
     Valid(Bytes),
     /// The session looks idle, but may be in use in another region.
     Idle(Bytes),
@@ -37,46 +38,51 @@ pub(super) enum EntryState {
 }
 
 impl EntryState {
-    pub(super) fn record(&self) -> Option<&Bytes> {
+    pub(in crate::coordinator) fn record(&self) -> Option<&Bytes> {
         match self {
             Self::Valid(record) | Self::Idle(record) => Some(record),
             _ => None,
         }
     }
 
-    pub(super) fn is_gone(&self) -> bool {
+    pub(in crate::coordinator) fn is_gone(&self) -> bool {
         matches!(self, Self::Ended(_) | Self::Left | Self::LoggedOutAt(_))
     }
 }
 
-impl RequestCoordinator {
-    pub(in crate::coordinator) fn list_of<'a>(
-        &'a self,
-        name: PrincipalName<'a>,
-    ) -> PrincipalRecordLocator<'a> {
-        self.principals_and_policies.principal_record_locator(name.namespace, name.principal)
+impl Principals<'_> {
+    pub(in crate::coordinator) fn list_of<'a>(self, name: PrincipalName<'a>) -> PrincipalRecordLocator<'a>
+    where
+        Self: 'a,
+    {
+        self.coordinator.principals_and_policies.principal_record_locator(name.namespace, name.principal)
     }
 
     /// Reads only the global partition.
-    pub(super) async fn load_principal(
-        &self,
+    pub(in crate::coordinator) async fn load_principal(
+        self,
         list: PrincipalRecordLocator<'_>,
         scope: PrincipalDataToLoad,
     ) -> Result<Arc<Principal>, Failure> {
         let now_ms = self.engine.trusted_wall_ms()?;
-        let principal = self.run_request_with_default_deadline(|progress| {
-            self.principals_and_policies.try_get_principal(list, scope, now_ms, &progress.loaded_records)
+        let principal = self.coordinator.run_request_with_default_deadline(|progress| {
+            self.coordinator.principals_and_policies.try_get_principal(
+                list,
+                scope,
+                now_ms,
+                &progress.loaded_records,
+            )
         });
         Ok(principal.await?.unwrap_or_default())
     }
 
-    pub(super) fn newest_first(&self, list: &Principal) -> Result<Vec<SessionListEntry>, Failure> {
+    pub(super) fn newest_first(self, list: &Principal) -> Result<Vec<SessionListEntry>, Failure> {
         Ok(list.sessions_newest_first(self.engine.trusted_wall_ms()?).cloned().collect())
     }
 
     /// Returns the keys of a principal's sessions that this node stores, and possibly of others.
     pub(in crate::coordinator) async fn load_local_sessions(
-        &self,
+        self,
         name: PrincipalName<'_>,
     ) -> Result<Vec<Key>, Failure> {
         let list = self.load_local_list(self.list_of(name)).await?;
@@ -85,13 +91,13 @@ impl RequestCoordinator {
 
     /// Checks a listed session, and writes its tombstone if it has ended. With a `principal`, also checks that the
     /// session still has that user.
-    pub(super) async fn check_entry(
-        &self,
+    pub(in crate::coordinator) async fn check_entry(
+        self,
         principal: Option<&str>,
         entry: &SessionListEntry,
         wait: Duration,
     ) -> Result<EntryState, Failure> {
-        match self.fetch_session_state(entry.key, wait).await {
+        match self.coordinator.fetch_session_state(entry.key, wait).await {
             Ok(record) => self.check_fetched_entry(principal, entry, record).await,
             Err(_) => Ok(EntryState::Unavailable),
         }
@@ -99,7 +105,7 @@ impl RequestCoordinator {
 
     /// Like [`Self::check_entry`], with the session's record if it has one.
     pub(super) async fn check_fetched_entry(
-        &self,
+        self,
         principal: Option<&str>,
         entry: &SessionListEntry,
         record: Option<Bytes>,
@@ -108,13 +114,14 @@ impl RequestCoordinator {
         let is_recent = now_ms <= entry.login_ms.saturating_add(LOGIN_IN_FLIGHT_MS);
         let absent = if is_recent { EntryState::InFlight } else { EntryState::Missing };
         let Some(record) = record else { return Ok(absent) };
-        let mut view = SessionView::open(&record, &self.decode_limits)?;
+        let mut view = SessionView::open(&record, &self.coordinator.decode_limits)?;
         if is_recent && precedes_reuse_of_key(&view, entry) {
             return Ok(absent);
         }
-        let check =
-            |progress: &_| self.try_find_denial(entry.key, &record, AccessKind::Listed, now_ms, progress);
-        let is_idle = match self.run_request_with_default_deadline(check).await? {
+        let check = |progress: &_| {
+            self.coordinator.try_find_denial(entry.key, &record, AccessKind::Listed, now_ms, progress)
+        };
+        let is_idle = match self.coordinator.run_request_with_default_deadline(check).await? {
             None => false,
             Some(DenialReason::LocalRecordIncomplete) => return Ok(absent),
             Some(DenialReason::Expired) if !view.has_ended() && now_ms < view.absolute_deadline_ms() => true,

@@ -16,8 +16,9 @@ use sojourn_model::session::Key;
 use sojourn_replication::internal::NearestRecords;
 
 use super::PrincipalDataToLoad;
+use super::Principals;
 use super::records::is_needed_for_session;
-use crate::coordinator::{Deadline, RequestCoordinator};
+use crate::coordinator::Deadline;
 
 /// The longest that a login or logout waits for the shards of other nodes, without which it also works.
 const OPTIONAL_SHARDS_WAIT_MAX: Duration = Duration::from_millis(250);
@@ -29,32 +30,29 @@ pub(super) enum ListPlace {
     Global,
 }
 
-impl RequestCoordinator {
+impl Principals<'_> {
     /// Selects the place for a new entry of the session `key`. `policy` is `None` for a list that no limit applies to.
-    pub(super) fn place_for_entry(&self, key: Key, policy: Option<&NamespacePolicy>) -> ListPlace {
+    pub(super) fn place_for_entry(self, key: Key, policy: Option<&NamespacePolicy>) -> ListPlace {
         // Nodes of earlier releases would take a shard for a session.
         let is_sharded = self.engine.is_upgrade_finalized()
             && policy.is_none_or(|it| it.sessions_max() == 0)
-            && self.stores_session(key);
+            && self.coordinator.endings().stores_session(key);
         if is_sharded { ListPlace::Shard } else { ListPlace::Global }
     }
 
-    pub(in crate::coordinator) fn shard_key(
-        &self,
-        list: PrincipalRecordLocator<'_>,
-        session_key: Key,
-    ) -> Key {
-        ListId::of(list).shard_key(self.engine.partition_for_key(&session_key), self.partition_count)
+    pub(in crate::coordinator) fn shard_key(self, list: PrincipalRecordLocator<'_>, session_key: Key) -> Key {
+        ListId::of(list)
+            .shard_key(self.engine.partition_for_key(&session_key), self.coordinator.partition_count)
     }
 
     /// Returns the entries that a login or logout of the session `key` needs, from this node's records.
     pub(super) async fn load_list_for_session(
-        &self,
+        self,
         list: PrincipalRecordLocator<'_>,
         key: Key,
     ) -> Result<Arc<Principal>, Failure> {
         let global = self.load_principal(list, PrincipalDataToLoad::SingleSession(key)).await?;
-        if !self.stores_session(key) {
+        if !self.coordinator.endings().stores_session(key) {
             return Ok(global);
         }
         let Some(shard) = self.read_shard(self.shard_key(list, key)).await? else { return Ok(global) };
@@ -66,7 +64,7 @@ impl RequestCoordinator {
 
     /// Returns the entries of the sessions that this node stores, and possibly others.
     pub(super) async fn load_local_list(
-        &self,
+        self,
         list: PrincipalRecordLocator<'_>,
     ) -> Result<Arc<Principal>, Failure> {
         let shards = self.read_local_shards(ListId::of(list)).await?;
@@ -75,7 +73,7 @@ impl RequestCoordinator {
 
     /// Returns a whole list, or fails if a partition has no reachable replica.
     pub(super) async fn load_whole_list(
-        &self,
+        self,
         list: PrincipalRecordLocator<'_>,
         deadline: Deadline,
     ) -> Result<Arc<Principal>, Failure> {
@@ -84,30 +82,33 @@ impl RequestCoordinator {
     }
 
     /// Returns as much of a list as is available quickly. No unreachable node may block a login or a logout.
-    pub(super) async fn load_reachable_list(
-        &self,
+    pub(in crate::coordinator) async fn load_reachable_list(
+        self,
         list: PrincipalRecordLocator<'_>,
         deadline: Deadline,
     ) -> Result<Arc<Principal>, Failure> {
-        let wait = OPTIONAL_SHARDS_WAIT_MAX.min(deadline.remaining_wait_time(&*self.env.clock) / 4);
-        let shards = self.read_shards(ListId::of(list).shard_keys(self.partition_count), wait).await;
+        let wait =
+            OPTIONAL_SHARDS_WAIT_MAX.min(deadline.remaining_wait_time(&*self.coordinator.env.clock) / 4);
+        let shards =
+            self.read_shards(ListId::of(list).shard_keys(self.coordinator.partition_count), wait).await;
         self.merge_with_global_list(list, &shards.records).await
     }
 
     pub(super) async fn read_all_shards(
-        &self,
+        self,
         list: PrincipalRecordLocator<'_>,
         deadline: Deadline,
     ) -> Result<Vec<(Key, Bytes)>, Failure> {
-        self.require_shards(ListId::of(list).shard_keys(self.partition_count), deadline).await
+        self.require_shards(ListId::of(list).shard_keys(self.coordinator.partition_count), deadline).await
     }
 
     pub(super) async fn require_shards(
-        &self,
+        self,
         keys: impl IntoIterator<Item = Key>,
         deadline: Deadline,
     ) -> Result<Vec<(Key, Bytes)>, Failure> {
-        let shards = self.read_shards(keys, deadline.remaining_wait_time(&*self.env.clock) / 2).await;
+        let shards =
+            self.read_shards(keys, deadline.remaining_wait_time(&*self.coordinator.env.clock) / 2).await;
         if !shards.is_complete && self.engine.is_upgrade_finalized() {
             let message = "a partition that may have sessions of this principal has no reachable replica";
             return Err(Failure::new(Reason::NoReplica, message));
@@ -115,21 +116,32 @@ impl RequestCoordinator {
         Ok(shards.records)
     }
 
-    pub(super) async fn read_local_shards(&self, list: ListId) -> Result<Vec<(Key, Bytes)>, Failure> {
+    pub(in crate::coordinator) async fn read_local_shards(
+        self,
+        list: ListId,
+    ) -> Result<Vec<(Key, Bytes)>, Failure> {
         let mut shards = Vec::new();
-        for key in list.shard_keys(self.partition_count).filter(|key| self.stores_session(*key)) {
+        for key in list
+            .shard_keys(self.coordinator.partition_count)
+            .filter(|key| self.coordinator.endings().stores_session(*key))
+        {
             shards.extend(self.read_shard(key).await?.map(|shard| (key, shard)));
         }
         Ok(shards)
     }
 
     /// Reads each shard from this node if it can, and otherwise from the nearest replica.
-    async fn read_shards(&self, keys: impl IntoIterator<Item = Key>, wait: Duration) -> NearestRecords {
+    async fn read_shards(self, keys: impl IntoIterator<Item = Key>, wait: Duration) -> NearestRecords {
         let mut shards = NearestRecords { records: Vec::new(), is_complete: true };
         let mut uncached = Vec::new();
         let mut remote = Vec::new();
         for key in keys {
-            match self.stores_session(key).then(|| self.engine.try_read_record_from_cache(key)) {
+            match self
+                .coordinator
+                .endings()
+                .stores_session(key)
+                .then(|| self.engine.try_read_record_from_cache(key))
+            {
                 Some(Some(shard)) => shards.records.extend(shard.map(|shard| (key, shard))),
                 Some(None) => uncached.push(key),
                 None if sojourn_model::injected_bug!(ListOmitsOtherNodes) => {}
@@ -141,7 +153,7 @@ impl RequestCoordinator {
             if remote.is_empty() || !self.engine.is_upgrade_finalized() {
                 return None;
             }
-            Some(self.replica_client.fetch_nearest(remote, wait).await)
+            Some(self.coordinator.replica_client.fetch_nearest(remote, wait).await)
         };
         let (from_disk, from_peers) = tokio::join!(join_all(read_disk), read_peers);
         for (key, read) in uncached.iter().zip(from_disk) {
@@ -157,15 +169,17 @@ impl RequestCoordinator {
         shards
     }
 
-    pub(super) async fn read_shard(&self, key: Key) -> Result<Option<Bytes>, Failure> {
+    pub(super) async fn read_shard(self, key: Key) -> Result<Option<Bytes>, Failure> {
         match self.engine.try_read_record_from_cache(key) {
             Some(shard) => Ok(shard),
-            None => Ok(Box::pin(self.principals_and_policies.load_record(key)).await?.map(|it| it.state)),
+            None => Ok(Box::pin(self.coordinator.principals_and_policies.load_record(key))
+                .await?
+                .map(|it| it.state)),
         }
     }
 
     pub(super) async fn merge_with_global_list(
-        &self,
+        self,
         list: PrincipalRecordLocator<'_>,
         shards: &[(Key, Bytes)],
     ) -> Result<Arc<Principal>, Failure> {

@@ -12,10 +12,11 @@ use sojourn_model::internal::list_shard::shard_limits;
 use sojourn_model::session::{Key, SessionLimits, SessionView};
 
 use super::PrincipalName;
+use super::Principals;
 use super::list::{LOGIN_IN_FLIGHT_MS, precedes_reuse_of_key};
 use super::list_records::ListPlace;
 use super::records::is_sampled;
-use crate::coordinator::{Deadline, RequestCoordinator, ResolvedWriteOptions};
+use crate::coordinator::{Deadline, ResolvedWriteOptions};
 
 /// The number of other entries that a login checks for ended sessions. It removes more than it adds, so a list
 /// stays proportional to its live sessions.
@@ -24,11 +25,11 @@ const SAMPLE_SIZE: usize = 4;
 /// Far exceeds the age of the proof that all replicas have each other's writes.
 const MISSING_SESSION_AGE_MS_MIN: u64 = 24 * 3_600_000;
 
-impl RequestCoordinator {
+impl Principals<'_> {
     /// Adds an entry to a list, of which `loaded` is the relevant part. First removes some entries of sessions that
     /// ended without a request, for example by their idle timeout.
     pub(super) async fn add_entry(
-        &self,
+        self,
         list: PrincipalRecordLocator<'_>,
         place: ListPlace,
         loaded: &Principal,
@@ -40,7 +41,8 @@ impl RequestCoordinator {
             .entries()
             .filter(|it| it.key != entry.key)
             .partition(|it| loaded.has_ended_by_name(&it.key));
-        sample.retain(|it| is_sampled(it.key, entry.key) && self.stores_session(it.key));
+        sample
+            .retain(|it| is_sampled(it.key, entry.key) && self.coordinator.endings().stores_session(it.key));
         let distance = |key: Key| u128::from_be_bytes(key.0) ^ u128::from_be_bytes(entry.key.0);
         sample.sort_by_key(|it| distance(it.key));
         for listed in sample.into_iter().take(SAMPLE_SIZE) {
@@ -59,7 +61,7 @@ impl RequestCoordinator {
 
     /// Copies entries to the list's current record in the global partition.
     pub(super) async fn list_globally(
-        &self,
+        self,
         list: PrincipalRecordLocator<'_>,
         entries: Vec<&SessionListEntry>,
         deadline: Deadline,
@@ -71,44 +73,48 @@ impl RequestCoordinator {
     }
 
     async fn write_global_list(
-        &self,
+        self,
         list: PrincipalRecordLocator<'_>,
         changes: Changes,
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let record = list.current_record_key_and_expiry_ms(self.engine.trusted_wall_ms()?);
         let options = ResolvedWriteOptions::default();
-        self.upsert_expiring_record(list.namespace, record, changes, options, deadline).await.map(drop)
+        self.coordinator
+            .upsert_expiring_record(list.namespace, record, changes, options, deadline)
+            .await
+            .map(drop)
     }
 
     async fn write_shard(
-        &self,
+        self,
         list: PrincipalRecordLocator<'_>,
         session_key: Key,
         changes: Changes,
         deadline: Deadline,
     ) -> Result<(), Failure> {
         // The console searches the namespaces that appear in the global partition.
-        let flag = self.principals_and_policies.users_flag_key(list.namespace);
+        let flag = self.coordinator.principals_and_policies.users_flag_key(list.namespace);
         if self.read_shard(flag).await?.is_none() {
-            Box::pin(self.set_cluster_wide_flag(flag, list.namespace, deadline)).await?;
+            Box::pin(self.coordinator.set_cluster_wide_flag(flag, list.namespace, deadline)).await?;
         }
         // A shard does not expire. It is collected once it has no entries.
-        let limits = shard_limits(self.partition_count);
-        self.upsert_permanent_record(
-            list.namespace,
-            self.shard_key(list, session_key),
-            changes,
-            limits,
-            deadline,
-        )
-        .await
+        let limits = shard_limits(self.coordinator.partition_count);
+        self.coordinator
+            .upsert_permanent_record(
+                list.namespace,
+                self.shard_key(list, session_key),
+                changes,
+                limits,
+                deadline,
+            )
+            .await
     }
 
     /// Removes entries from the global records of all periods, and from this node's shards. The other shards lose
     /// theirs when their replicas write the tombstones.
     pub(super) async fn remove_entries(
-        &self,
+        self,
         list: PrincipalRecordLocator<'_>,
         entries: Vec<&SessionListEntry>,
         deadline: Deadline,
@@ -116,7 +122,7 @@ impl RequestCoordinator {
         let Some(now_ms) = self.engine.trusted_wall_ms().ok().filter(|_| !entries.is_empty()) else { return };
         let mut by_record: BTreeMap<Key, Vec<_>> =
             list.record_keys(now_ms).map(|key| (key, entries.clone())).collect();
-        for entry in entries.into_iter().filter(|it| self.stores_session(it.key)) {
+        for entry in entries.into_iter().filter(|it| self.coordinator.endings().stores_session(it.key)) {
             by_record.entry(self.shard_key(list, entry.key)).or_default().push(entry);
         }
         for (key, entries) in by_record {
@@ -126,7 +132,7 @@ impl RequestCoordinator {
 
     /// Also removes earlier logins to the same sessions. Errors are ignored, because a leftover entry does not make its
     /// session valid again.
-    async fn remove_from_record(&self, key: Key, entries: &[&SessionListEntry], deadline: Deadline) {
+    async fn remove_from_record(self, key: Key, entries: &[&SessionListEntry], deadline: Deadline) {
         let Ok(Some(record)) = self.engine.read(key).await else { return };
         let logins: BTreeMap<Key, u64> = entries.iter().map(|it| (it.key, it.login_ms)).collect();
         let stored = Principal::decode_filtered(&record.state, |listed| {
@@ -140,8 +146,10 @@ impl RequestCoordinator {
         let limits = Arc::new(SessionLimits::for_policies_and_principals().without_size_limits());
         let options =
             ResolvedWriteOptions { session_limits: Some(limits), ..ResolvedWriteOptions::default() };
-        let target = self.session_target_from_key(key);
-        if let Err(failure) = self.write_without_validity_check(target, remove, options, deadline).await {
+        let target = self.coordinator.session_target_from_key(key);
+        if let Err(failure) =
+            self.coordinator.write_without_validity_check(target, remove, options, deadline).await
+        {
             sojourn_base::debug!(
                 reason = failure.reason().as_str(),
                 "cannot remove ended sessions from a list"
@@ -150,19 +158,19 @@ impl RequestCoordinator {
     }
 
     /// Removes the entry of a session that has just got its tombstone, unless its key is being used again.
-    pub(in crate::coordinator) async fn unlist_ended_session(&self, name: PrincipalName<'_>, key: Key) {
+    pub(in crate::coordinator) async fn unlist_ended_session(self, name: PrincipalName<'_>, key: Key) {
         let list = self.list_of(name);
         if let Ok(loaded) = self.load_list_for_session(list, key).await
             && let Some(entry) = loaded.entry(&key)
-            && self.has_listed_session_ended(entry, self.env.clock.wall_ms()).await
+            && self.has_listed_session_ended(entry, self.coordinator.env.clock.wall_ms()).await
         {
-            self.remove_entries(list, vec![entry], self.default_deadline()).await;
+            self.remove_entries(list, vec![entry], self.coordinator.default_deadline()).await;
         }
     }
 
     /// Removes the entries of ended sessions in the partitions for which `is_responsible` is true.
     pub(in crate::coordinator) async fn tidy_list(
-        &self,
+        self,
         key: Key,
         record: &Bytes,
         is_responsible: impl Fn(Key) -> bool,
@@ -177,22 +185,27 @@ impl RequestCoordinator {
             tokio::task::coop::consume_budget().await;
         }
         if !ended.is_empty() {
-            self.remove_from_record(key, &ended, self.default_deadline()).await;
+            self.remove_from_record(key, &ended, self.coordinator.default_deadline()).await;
             tokio::task::yield_now().await;
         }
         Ok(())
     }
 
     /// Judges a session that this node stores by its record alone.
-    async fn has_listed_session_ended(&self, listed: &SessionListEntry, now_ms: u64) -> bool {
+    async fn has_listed_session_ended(self, listed: &SessionListEntry, now_ms: u64) -> bool {
         let age_ms = now_ms.saturating_sub(listed.login_ms);
         match self.engine.read(listed.key).await {
-            Ok(Some(record)) => SessionView::open(&record.state, &self.decode_limits).is_ok_and(|view| {
-                (view.has_ended() || sojourn_model::injected_bug!(LiveSessionIsUnlisted))
-                    && (!precedes_reuse_of_key(&view, listed) || age_ms > LOGIN_IN_FLIGHT_MS)
-            }),
+            Ok(Some(record)) => {
+                SessionView::open(&record.state, &self.coordinator.decode_limits).is_ok_and(|view| {
+                    (view.has_ended() || sojourn_model::injected_bug!(LiveSessionIsUnlisted))
+                        && (!precedes_reuse_of_key(&view, listed) || age_ms > LOGIN_IN_FLIGHT_MS)
+                })
+            }
             // The login has failed, or its record was collected. A network partition could only have delayed it.
-            Ok(None) => age_ms > MISSING_SESSION_AGE_MS_MIN && self.engine.may_collect_tombstones(now_ms),
+            Ok(None) => {
+                age_ms > MISSING_SESSION_AGE_MS_MIN
+                    && self.engine.maintenance().may_collect_tombstones(now_ms)
+            }
             Err(_) => false,
         }
     }

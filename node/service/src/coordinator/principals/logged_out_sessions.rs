@@ -8,17 +8,18 @@ use sojourn_model::directory::{Principal, SessionListEntry};
 use sojourn_model::session::{Key, SessionView};
 
 use super::PrincipalName;
+use super::Principals;
 use super::list::EntryState;
-use crate::coordinator::{Deadline, DenialReason, RequestCoordinator};
+use crate::coordinator::{Deadline, DenialReason};
 
 /// A logout of all of a principal's sessions that is already in effect.
 #[derive(Clone, Copy)]
-pub(super) struct WrittenLogout<'a> {
-    pub(super) name: PrincipalName<'a>,
-    pub(super) reason: &'a str,
-    pub(super) started_ms: u64,
+pub(in crate::coordinator) struct WrittenLogout<'a> {
+    pub(in crate::coordinator) name: PrincipalName<'a>,
+    pub(in crate::coordinator) reason: &'a str,
+    pub(in crate::coordinator) started_ms: u64,
     /// The principal's logouts before this one.
-    pub(super) earlier: &'a Principal,
+    pub(in crate::coordinator) earlier: &'a Principal,
 }
 
 impl WrittenLogout<'_> {
@@ -38,17 +39,17 @@ impl WrittenLogout<'_> {
     }
 }
 
-impl RequestCoordinator {
+impl Principals<'_> {
     /// Returns how many of the `entries` the logout has ended. Whatever fails or does not fit before the deadline is left
     /// to the background task.
-    pub(super) async fn end_logged_out_sessions(
-        &self,
+    pub(in crate::coordinator) async fn end_logged_out_sessions(
+        self,
         logout: WrittenLogout<'_>,
         entries: &[&SessionListEntry],
         deadline: Deadline,
     ) -> usize {
         let WrittenLogout { name, reason, .. } = logout;
-        let clock = &*self.env.clock;
+        let clock = &*self.coordinator.env.clock;
         let fetch_deadline = deadline.fraction(4, clock);
         let write_deadline = deadline.fraction(2, clock);
         let mut finalized = Vec::new();
@@ -64,7 +65,12 @@ impl RequestCoordinator {
             let needs_marker = !state.is_gone() && state.record().is_none();
             if state.is_gone()
                 || needs_marker
-                    && self.end_session_by_key(name, entry.key, None, reason, deadline).await.is_ok()
+                    && self
+                        .coordinator
+                        .endings()
+                        .end_session_by_key(name, entry.key, None, reason, deadline)
+                        .await
+                        .is_ok()
             {
                 finalized.push(*entry);
             }
@@ -75,12 +81,12 @@ impl RequestCoordinator {
 
     /// Like [`Self::check_entry`], and also returns whether the session was live until the logout.
     async fn check_logged_out_entry(
-        &self,
+        self,
         logout: WrittenLogout<'_>,
         entry: &SessionListEntry,
         wait: Duration,
     ) -> Result<(EntryState, bool), Failure> {
-        let Ok(record) = self.fetch_session_state(entry.key, wait).await else {
+        let Ok(record) = self.coordinator.fetch_session_state(entry.key, wait).await else {
             return Ok((EntryState::Unavailable, true));
         };
         let state = self.check_fetched_entry(Some(logout.name.principal), entry, record.clone()).await?;
@@ -94,20 +100,23 @@ impl RequestCoordinator {
     /// Returns whether another logout had already ended a session. If its node does not store the session, the record and
     /// the list entry remain until a replica has followed that logout.
     async fn has_earlier_logout(
-        &self,
+        self,
         WrittenLogout { started_ms, earlier, .. }: WrittenLogout<'_>,
         key: Key,
         record: &Bytes,
     ) -> Result<bool, Failure> {
-        let mut view = SessionView::open(record, &self.decode_limits)?;
+        let mut view = SessionView::open(record, &self.coordinator.decode_limits)?;
         if let Some(login) = view.take_auth_state()? {
-            let seen =
-                earlier.logouts_before_login(&login.seen_global_logouts, record, &self.decode_limits)?;
+            let seen = earlier.logouts_before_login(
+                &login.seen_global_logouts,
+                record,
+                &self.coordinator.decode_limits,
+            )?;
             return Ok(earlier.end_cause_from_logouts_seen_at_login(&key, &seen, 0, started_ms).is_some());
         }
         // A replica has just written the tombstone, which has no login. This logout writes no marker for a tombstone.
-        let records = &self.principals_and_policies;
-        let marker = self.run_request_with_default_deadline(|progress| {
+        let records = &self.coordinator.principals_and_policies;
+        let marker = self.coordinator.run_request_with_default_deadline(|progress| {
             records.try_get_end_marker_reason(key, view.created(), started_ms, &progress.loaded_records)
         });
         Ok(marker.await?.is_some())

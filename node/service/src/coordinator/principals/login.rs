@@ -5,66 +5,19 @@ use sojourn_model::command::Command;
 use sojourn_model::directory::provider_logout::written_claims;
 use sojourn_model::directory::{Principal, SessionListEntry};
 use sojourn_model::session::{Key, SessionView, VersionVector};
-use sojourn_storage::engine::{ExecuteOptions, Record};
+use sojourn_storage::engine::Record;
 
 use super::list_records::ListPlace;
-use super::{DisplacedSessions, PrincipalDataToLoad, PrincipalName};
-use crate::coordinator::validity::AccessKind;
+use super::{PrincipalDataToLoad, PrincipalName};
+use crate::coordinator::verdict::AccessKind;
 
-use crate::coordinator::write::{WritePlan, login_principal_of_command};
-use crate::coordinator::{Deadline, RequestCoordinator, RequestedSession, check_principal};
+use super::Principals;
+use crate::coordinator::pending::{ListedLogin, PendingLogin, SessionListEntryId};
+use crate::coordinator::write_plan::login_principal_of_command;
+use crate::coordinator::{Deadline, check_principal};
 
 /// The maximum length of a device name, in bytes.
 const DEVICE_NAME_BYTES_MAX: usize = 128;
-
-/// A login that must be added to its principal's session list before the session is written.
-pub struct PendingLogin {
-    namespace: String,
-    target_session: RequestedSession,
-    device_name: String,
-    /// The session's absolute deadline, in milliseconds since the Unix epoch.
-    absolute_deadline_ms: u64,
-    command: Command,
-    execute_options: ExecuteOptions,
-}
-
-impl PendingLogin {
-    pub(in crate::coordinator) fn new(namespace: &str, plan: &WritePlan<'_>) -> Box<Self> {
-        Box::new(Self {
-            namespace: namespace.to_owned(),
-            target_session: plan.target_session,
-            device_name: plan.device_name.to_owned(),
-            absolute_deadline_ms: plan.state_before_write.absolute_deadline_ms,
-            command: Command::clone(&plan.command),
-            execute_options: plan.resolved_options.to_execute_options(plan.target_session),
-        })
-    }
-}
-
-/// A login that is in its principal's session list, and has not been written yet.
-#[derive(Default)]
-pub(in crate::coordinator) struct ListedLogin {
-    /// The user's global logouts so far. They precede this login, so they must not revoke the session.
-    pub(in crate::coordinator) seen_logouts: VersionVector,
-    pub(in crate::coordinator) displaced: Option<DisplacedSessions>,
-}
-
-/// Identifies a session's entry in its principal's session list.
-pub struct SessionListEntryId {
-    namespace: String,
-    principal: String,
-    session_key: Key,
-}
-
-impl SessionListEntryId {
-    fn name(&self) -> PrincipalName<'_> {
-        PrincipalName { namespace: &self.namespace, principal: &self.principal }
-    }
-
-    pub(in crate::coordinator) fn new(namespace: &str, principal: &str, session_key: Key) -> Box<Self> {
-        Box::new(Self { namespace: namespace.to_owned(), principal: principal.to_owned(), session_key })
-    }
-}
 
 pub(in crate::coordinator) fn check_device_name(device: &str) -> Result<(), Failure> {
     if device.len() <= DEVICE_NAME_BYTES_MAX && !device.contains('\0') {
@@ -74,32 +27,36 @@ pub(in crate::coordinator) fn check_device_name(device: &str) -> Result<(), Fail
         .with_metadata("actual", device.len()))
 }
 
-impl RequestCoordinator {
+impl Principals<'_> {
     /// Returns when the principal `name` logged in to the session `key`, in milliseconds since the Unix
     /// epoch. Returns `None` if the session is not in the principal's session list.
     pub async fn load_login_time_ms(
-        &self,
+        self,
         namespace: &str,
         name: &str,
         key: Key,
         now_ms: u64,
     ) -> Result<Option<u64>, Failure> {
         let entry = self
-            .read_entry(PrincipalName { namespace, principal: name }, key, self.default_deadline())
+            .read_entry(
+                PrincipalName { namespace, principal: name },
+                key,
+                self.coordinator.default_deadline(),
+            )
             .await?;
         Ok(entry.filter(|entry| entry.deadline_ms > now_ms).map(|entry| entry.login_ms))
     }
 
     /// Returns a session's entry. If this node does not store the session, it may have to ask one that does.
     pub(super) async fn read_entry(
-        &self,
+        self,
         name: PrincipalName<'_>,
         key: Key,
         deadline: Deadline,
     ) -> Result<Option<SessionListEntry>, Failure> {
         let list = self.list_of(name);
         let mut loaded = self.load_list_for_session(list, key).await?;
-        if loaded.entry(&key).is_none() && !self.stores_session(key) {
+        if loaded.entry(&key).is_none() && !self.coordinator.endings().stores_session(key) {
             let shards = self.require_shards([self.shard_key(list, key)], deadline).await?;
             loaded = self.merge_with_global_list(list, &shards).await?;
         }
@@ -111,7 +68,7 @@ impl RequestCoordinator {
     /// # Errors
     /// The storage engine would reject the login, or the user has reached the policy's session limit.
     pub(in crate::coordinator) async fn add_login_to_session_list(
-        &self,
+        self,
         login: &PendingLogin,
         deadline: Deadline,
     ) -> Result<ListedLogin, Failure> {
@@ -120,11 +77,11 @@ impl RequestCoordinator {
             // If other requests rejected this name, a global logout of the principal would be impossible.
             check_principal(name)?;
         }
-        let policy = self.load_policy(&login.namespace).await?;
+        let policy = self.coordinator.policies().load_policy(&login.namespace).await?;
         // Listing may evict the principal's idle sessions, so first check that the engine would accept the
         // write. A login to an ended session must not store the device of a user who was erased.
         let has_ended = |record: Record| {
-            SessionView::open(&record.state, &self.decode_limits).is_ok_and(|it| it.has_ended())
+            SessionView::open(&record.state, &self.coordinator.decode_limits).is_ok_and(|it| it.has_ended())
         };
         if (policy.sessions_max() > 0
             || !login.execute_options.is_new_key
@@ -134,13 +91,16 @@ impl RequestCoordinator {
                 .dry_run_command(login.target_session.key, &login.command, &login.execute_options)
                 .await
         {
-            return Err(self.handle_rejected_write(login.target_session, error).await);
+            return Err(self.coordinator.handle_rejected_write(login.target_session, error).await);
         }
         let key = login.target_session.key;
         let claims: Vec<_> = login.command.changes().into_iter().flat_map(written_claims).collect();
         for (claim, value) in claims {
-            let logouts =
-                self.principals_and_policies.provider_logout_locator(&login.namespace, claim, &value);
+            let logouts = self.coordinator.principals_and_policies.provider_logout_locator(
+                &login.namespace,
+                claim,
+                &value,
+            );
             self.index_claim(logouts, key, login.absolute_deadline_ms, deadline).await?;
         }
         let listing = SessionListEntryId::new(&login.namespace, name, key);
@@ -153,17 +113,18 @@ impl RequestCoordinator {
             && let Ok(Some(record)) = self.engine.read(key).await
         {
             let now_ms = self.engine.trusted_wall_ms()?;
-            self.run_request_with_default_deadline(|progress| {
-                self.try_find_denial(key, &record.state, AccessKind::Listed, now_ms, progress)
-            })
-            .await?;
+            self.coordinator
+                .run_request_with_default_deadline(|progress| {
+                    self.coordinator.try_find_denial(key, &record.state, AccessKind::Listed, now_ms, progress)
+                })
+                .await?;
         }
         Ok(listed)
     }
 
     /// Adds a session to its user's session list, and checks the per-user session limit.
     pub(in crate::coordinator) async fn add_to_session_list(
-        &self,
+        self,
         listing: &SessionListEntryId,
         device: &str,
         absolute_deadline_ms: u64,
@@ -177,7 +138,7 @@ impl RequestCoordinator {
         let key = listing.session_key;
         // Read the logouts first. One that finds this login's entry is then certain to end the session.
         let seen_logouts = self.load_global_logouts(name).await?;
-        let policy = self.load_policy(name.namespace).await?;
+        let policy = self.coordinator.policies().load_policy(name.namespace).await?;
         let displaced = self.make_room_for_login(name, key, &policy, deadline).await?;
         let loaded = self.load_list_for_session(list, key).await?;
         // A step-up without a device name keeps the device of the previous login.
@@ -192,17 +153,14 @@ impl RequestCoordinator {
             login_ms = login_ms
                 .max(self.login_clock.next_ms(list.current_record_key_and_expiry_ms(now_ms).0, now_ms));
         }
-        let region = self.router.local_region().into();
+        let region = self.coordinator.router.local_region().into();
         let entry = SessionListEntry { login_ms, key, deadline_ms: absolute_deadline_ms, region, device };
         self.add_entry(list, place, &loaded, &entry, deadline).await?;
         Ok(ListedLogin { seen_logouts, displaced })
     }
 
     /// Returns the version vector of the principal's global logouts that this node has.
-    pub(crate) async fn load_global_logouts(
-        &self,
-        name: PrincipalName<'_>,
-    ) -> Result<VersionVector, Failure> {
+    pub(crate) async fn load_global_logouts(self, name: PrincipalName<'_>) -> Result<VersionVector, Failure> {
         Ok(self
             .load_principal(self.list_of(name), PrincipalDataToLoad::Logouts)
             .await?
@@ -212,7 +170,7 @@ impl RequestCoordinator {
     /// Writes a session's entry again if it is in the global partition. Those records expire after 100 to 200 days, so a
     /// long-lived session would otherwise stop being listed.
     pub(in crate::coordinator) async fn renew_session_list_entry(
-        &self,
+        self,
         listing: &SessionListEntryId,
         deadline: Deadline,
     ) -> Result<(), Failure> {
@@ -220,14 +178,15 @@ impl RequestCoordinator {
         let key = listing.session_key;
         let global = self.load_principal(list, PrincipalDataToLoad::SingleSession(key)).await?;
         let Some(entry) = global.entry(&key) else { return Ok(()) };
-        let place = self.place_for_entry(key, Some(&*self.load_policy(&listing.namespace).await?));
+        let place = self
+            .place_for_entry(key, Some(&*self.coordinator.policies().load_policy(&listing.namespace).await?));
         self.add_entry(list, place, &Principal::default(), entry, deadline).await
     }
 
     /// Removes a session from its principal's session list. Errors are ignored, because a leftover entry does
     /// not make the session valid again.
     pub(in crate::coordinator) async fn remove_from_session_list(
-        &self,
+        self,
         listing: &SessionListEntryId,
         deadline: Deadline,
     ) {

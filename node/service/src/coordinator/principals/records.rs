@@ -169,7 +169,7 @@ impl PrincipalAndPolicyReader {
         Ok(logouts)
     }
 
-    pub(super) fn evict_from_caches(&self, key: Key) {
+    pub(in crate::coordinator) fn evict_from_caches(&self, key: Key) {
         self.principal_cache.remove(key);
         self.principal_logouts_cache.remove(key);
     }
@@ -184,14 +184,14 @@ impl PrincipalAndPolicyReader {
         Key::derive_for_cluster_wide_record(&self.secret_for_deriving_record_keys, "has_users", &[namespace])
     }
 
-    pub(super) fn pseudonym(&self, namespace: &str, principal: &str) -> u64 {
+    pub(in crate::coordinator) fn pseudonym(&self, namespace: &str, principal: &str) -> u64 {
         let secret = &self.secret_for_deriving_record_keys;
         let key = Key::derive_for_cluster_wide_record(secret, "pseudonym", &[namespace, principal]);
         // The first bytes of such a key are constant.
         key.0.last_chunk().copied().map_or(0, u64::from_be_bytes)
     }
 
-    pub(super) fn list_id_from_hash(&self, principal_hash: &[u8; 32]) -> ListId {
+    pub(in crate::coordinator) fn list_id_from_hash(&self, principal_hash: &[u8; 32]) -> ListId {
         ListId::derive(&self.secret_for_deriving_record_keys, principal_hash)
     }
 
@@ -419,7 +419,7 @@ impl PrincipalAndPolicyReader {
             if policy.tighten_at_once == Some(1)
                 || history.enforced_since_ms([&*self.local_region]) == u64::MAX
             {
-                self.engine.report_possible_ending(key);
+                self.engine.feeds().report_possible_ending(key);
             }
             Ok((policy.into(), history))
         })

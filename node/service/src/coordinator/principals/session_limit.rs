@@ -6,10 +6,12 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_model::directory::{NamespacePolicy, SessionLimitAction, SessionListEntry};
 use sojourn_model::session::Key;
 
+use super::Principals;
 use super::list::EntryState;
 use super::{EffectivePolicy, PrincipalDataToLoad, PrincipalName};
-use crate::coordinator::endings::SESSION_LIMIT_REASON;
-use crate::coordinator::{Deadline, RequestCoordinator};
+use crate::coordinator::Deadline;
+use crate::coordinator::end_reasons::SESSION_LIMIT_REASON;
+use crate::coordinator::pending::DisplacedSessions;
 
 /// How long after a policy change logins also count the entries in shards. The scan needs much less time to copy them.
 const NEW_LIMIT_PERIOD_MS: u64 = 24 * 3_600_000;
@@ -38,20 +40,11 @@ impl Usage {
     }
 }
 
-/// The sessions that make room for a login. They end only after it is written, because it may still be rejected.
-#[derive(Clone)]
-#[must_use]
-pub(crate) struct DisplacedSessions {
-    namespace: String,
-    principal: String,
-    entries: Vec<SessionListEntry>,
-}
-
-impl RequestCoordinator {
+impl Principals<'_> {
     /// Selects the sessions that must end for the session `key` to fit within the limit, or fails if the policy rejects
     /// the login.
     pub(super) async fn make_room_for_login(
-        &self,
+        self,
         name: PrincipalName<'_>,
         key: Key,
         policy: &NamespacePolicy,
@@ -78,13 +71,13 @@ impl RequestCoordinator {
     /// Fails if the policy rejects any of `login_count` logins of one transaction, which overwrites or deletes the keys
     /// `written`. Their owners would each check one login, and miss the others.
     pub(crate) async fn check_room_for_logins(
-        &self,
+        self,
         name: PrincipalName<'_>,
         login_count: usize,
         written: &BTreeSet<Key>,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let policy = self.load_policy(name.namespace).await?;
+        let policy = self.coordinator.policies().load_policy(name.namespace).await?;
         if policy.sessions_max() == 0 {
             return Ok(());
         }
@@ -96,11 +89,17 @@ impl RequestCoordinator {
     /// Returns the entries that count toward the limit at a login. Logins before the limit have theirs in shards, until a
     /// read or the scan after the policy change copies them to the global partition.
     async fn load_sessions_to_count(
-        &self,
+        self,
         name: PrincipalName<'_>,
         deadline: Deadline,
     ) -> Result<Vec<SessionListEntry>, Failure> {
-        let set_at_ms = self.load_effective_policy(name.namespace).await?.history.limit_set_at_ms();
+        let set_at_ms = self
+            .coordinator
+            .policies()
+            .load_effective_policy(name.namespace)
+            .await?
+            .history
+            .limit_set_at_ms();
         let list = if self.engine.trusted_wall_ms()? < set_at_ms.saturating_add(NEW_LIMIT_PERIOD_MS) {
             Box::pin(self.load_reachable_list(self.list_of(name), deadline)).await?
         } else {
@@ -111,12 +110,12 @@ impl RequestCoordinator {
 
     /// Enforces the limit for a session that is not in the global list, unless it is in no list at all.
     pub(in crate::coordinator) async fn enforce_limit_on_sharded_session(
-        &self,
+        self,
         name: PrincipalName<'_>,
         key: Key,
         deadline: Deadline,
     ) -> Result<Vec<Key>, Failure> {
-        match self.read_entry(name, key, deadline.fraction(4, &*self.env.clock)).await {
+        match self.read_entry(name, key, deadline.fraction(4, &*self.coordinator.env.clock)).await {
             Ok(Some(_)) => self.enforce_session_limit(name, deadline).await,
             // An unlisted session cannot be ranked against the other logins.
             Ok(None) | Err(_) => Ok(Vec::new()),
@@ -125,7 +124,7 @@ impl RequestCoordinator {
 
     /// Selects the sessions among `others` that must end for `login_count` more to fit, or fails if the policy rejects those.
     async fn find_excess_for_logins<'a>(
-        &self,
+        self,
         name: PrincipalName<'_>,
         others: &'a [SessionListEntry],
         login_count: usize,
@@ -146,14 +145,14 @@ impl RequestCoordinator {
     }
 
     /// A failure must not fail the login, which has taken effect. The sessions then end when they are next checked.
-    pub(crate) async fn evict_displaced_sessions(&self, displaced: DisplacedSessions, deadline: Deadline) {
+    pub(crate) async fn evict_displaced_sessions(self, displaced: DisplacedSessions, deadline: Deadline) {
         let name = PrincipalName { namespace: &displaced.namespace, principal: &displaced.principal };
-        let until = deadline.fraction(4, &*self.env.clock);
+        let until = deadline.fraction(4, &*self.coordinator.env.clock);
         let evict = async {
             let mut excess = Vec::new();
             for entry in &displaced.entries {
                 // It may have ended or changed its user since it was selected.
-                let wait = until.remaining(&*self.env.clock);
+                let wait = until.remaining(&*self.coordinator.env.clock);
                 excess.push((entry, self.check_entry(Some(name.principal), entry, wait).await?));
             }
             self.evict(name, excess, deadline).await
@@ -165,11 +164,11 @@ impl RequestCoordinator {
 
     /// Evicts the sessions beyond the limit, after concurrent logins or a lowered limit. Returns their keys.
     pub(in crate::coordinator) async fn enforce_session_limit(
-        &self,
+        self,
         name: PrincipalName<'_>,
         deadline: Deadline,
     ) -> Result<Vec<Key>, Failure> {
-        let effective = self.load_effective_policy(name.namespace).await?;
+        let effective = self.coordinator.policies().load_effective_policy(name.namespace).await?;
         let sessions_max = effective.policy.sessions_max();
         if sessions_max == 0 {
             return Ok(Vec::new());
@@ -194,7 +193,7 @@ impl RequestCoordinator {
 
     /// Returns the keys of the evicted sessions, and of all that have left the list.
     async fn evict_excess(
-        &self,
+        self,
         name: PrincipalName<'_>,
         listed: &mut [SessionListEntry],
         effective: &EffectivePolicy,
@@ -221,7 +220,7 @@ impl RequestCoordinator {
     /// Selects all but `kept_max` of `ranked`: first the sessions that are gone, then the inactive ones, and
     /// then the last.
     async fn find_excess<'a>(
-        &self,
+        self,
         name: PrincipalName<'_>,
         ranked: &'a [SessionListEntry],
         kept_max: usize,
@@ -232,15 +231,16 @@ impl RequestCoordinator {
             .len()
             .saturating_sub(kept_max + usize::from(sojourn_model::injected_bug!(SessionsMaxSparesOne)));
         // Leave most of the time for the request itself.
-        let until = deadline.fraction(4, &*self.env.clock);
+        let until = deadline.fraction(4, &*self.coordinator.env.clock);
         let mut checked = Vec::new();
         let mut gone_count = 0;
         for entry in ranked.iter().rev() {
             if gone_count >= excess_count {
                 break;
             }
-            let state =
-                self.check_entry(Some(name.principal), entry, until.remaining(&*self.env.clock)).await?;
+            let state = self
+                .check_entry(Some(name.principal), entry, until.remaining(&*self.coordinator.env.clock))
+                .await?;
             if classify(entry.key, &state) == Usage::Uncounted {
                 excess_count -= 1;
                 continue;
@@ -254,7 +254,7 @@ impl RequestCoordinator {
     }
 
     async fn evict(
-        &self,
+        self,
         name: PrincipalName<'_>,
         excess: Vec<Excess<'_>>,
         deadline: Deadline,
@@ -262,7 +262,9 @@ impl RequestCoordinator {
         let mut evicted = Vec::new();
         for (entry, state) in &excess {
             if !state.is_gone() {
-                self.end_session_by_key(name, entry.key, state.record(), SESSION_LIMIT_REASON, deadline)
+                self.coordinator
+                    .endings()
+                    .end_session_by_key(name, entry.key, state.record(), SESSION_LIMIT_REASON, deadline)
                     .await?;
                 evicted.push(entry.key);
             }

@@ -3,21 +3,13 @@
 use sojourn_base::status::Failure;
 use sojourn_model::session::{Key, SessionView};
 
+use super::Principals;
 use super::list::EntryState;
-use crate::coordinator::validation::{check_namespace, check_principal};
-use crate::coordinator::{Deadline, RequestCoordinator};
+use super::name::PrincipalName;
+use crate::coordinator::Deadline;
 
 /// The most sessions that one response lists.
 const LISTED_SESSIONS_MAX: usize = 16_384;
-
-/// Identifies a principal by its namespace and name.
-#[derive(Clone, Copy)]
-pub struct PrincipalName<'a> {
-    /// The namespace that the principal belongs to.
-    pub namespace: &'a str,
-    /// The principal's name within the namespace.
-    pub principal: &'a str,
-}
 
 /// One of a principal's sessions. All times are in milliseconds since the Unix epoch.
 #[derive(Clone)]
@@ -42,18 +34,18 @@ pub struct ListedSession {
     pub level: u32,
 }
 
-impl RequestCoordinator {
+impl Principals<'_> {
     /// Returns a principal's valid sessions, with the newest login first, up to 16,384.
     ///
     /// # Errors
     /// A record cannot be read, or a partition has no reachable replica.
     pub async fn list_sessions(
-        &self,
+        self,
         name: PrincipalName<'_>,
         deadline: Deadline,
     ) -> Result<Vec<ListedSession>, Failure> {
         name.validate()?;
-        self.require_caught_up().await?;
+        self.coordinator.require_caught_up().await?;
         // An omitted session must not become valid again when a newer one ends.
         self.enforce_session_limit(name, deadline).await?;
         let mut sessions = Vec::new();
@@ -73,11 +65,15 @@ impl RequestCoordinator {
                 level: 0,
             };
             match self
-                .check_entry(Some(name.principal), &entry, deadline.remaining_wait_time(&*self.env.clock))
+                .check_entry(
+                    Some(name.principal),
+                    &entry,
+                    deadline.remaining_wait_time(&*self.coordinator.env.clock),
+                )
                 .await?
             {
                 EntryState::Valid(record) => {
-                    let mut view = SessionView::open(&record, &self.decode_limits)?;
+                    let mut view = SessionView::open(&record, &self.coordinator.decode_limits)?;
                     listed.created_at_ms = view.created().wall_ms();
                     listed.last_seen_ms = view.last_seen_ms();
                     listed.level = view.take_auth_state()?.map_or(0, |auth| auth.assurance_level);
@@ -89,16 +85,5 @@ impl RequestCoordinator {
             sessions.push(listed);
         }
         Ok(sessions)
-    }
-}
-
-impl PrincipalName<'_> {
-    /// Validates the namespace and the principal name.
-    ///
-    /// # Errors
-    /// Either name is invalid.
-    pub fn validate(self) -> Result<(), Failure> {
-        check_namespace(self.namespace)?;
-        check_principal(self.principal)
     }
 }

@@ -155,6 +155,7 @@ impl AccessRuleService {
         let partition = Partition::global(coordinator.partition_count);
         let vector = coordinator
             .engine
+            .maintenance()
             .make_logout_vector_comparable(partition, write.version_vector_covering_write());
         let wait = deadline.remaining_wait_time(&*coordinator.env.clock);
         self.service.replication.wait_for_all_replicas_except(partition, &vector, is_target, wait).await

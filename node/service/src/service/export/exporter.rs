@@ -175,7 +175,7 @@ impl PartitionExporter {
     async fn with_list_entry(&self, key: Key, view: SessionView<'_>) -> Result<Bytes, Failure> {
         let coordinator = &self.service.coordinator;
         let state = view.record();
-        let Some(entry) = coordinator.read_entry_for_export(key, view).await? else {
+        let Some(entry) = coordinator.principals().read_entry_for_export(key, view).await? else {
             return Ok(state.clone());
         };
         let mut session = Session::decode(state, &coordinator.decode_limits)?;

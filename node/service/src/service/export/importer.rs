@@ -96,7 +96,7 @@ impl SessionRequestService {
             };
             session = recognized;
         }
-        if self.coordinator.is_erased_import(key, &session).await? {
+        if self.coordinator.erasures().is_erased_import(key, &session).await? {
             response.ended += 1;
             return Ok(());
         }
@@ -109,7 +109,7 @@ impl SessionRequestService {
             SessionState::Live(_) => None,
         };
         let result = if u32::from(target.partition.0) == self.coordinator.partition_count {
-            let withhold = self.coordinator.withhold_imported_tightening(
+            let withhold = self.coordinator.principals().withhold_imported_tightening(
                 key,
                 &mut session,
                 request.namespace_in_use,
@@ -117,13 +117,15 @@ impl SessionRequestService {
             );
             response.policies_not_tightened += u64::from(withhold.await?);
             self.coordinator
+                .principals()
                 .import_global_record(key, session, is_foreign.then_some(request.exported_at_ms), deadline)
                 .await
         } else {
             self.import_session(target, record, session, options, deadline).await
         };
         if let Some((entry, principal)) = listing.filter(|_| result.is_ok()) {
-            Box::pin(self.coordinator.list_imported_session(&principal, &entry, deadline)).await?;
+            Box::pin(self.coordinator.principals().list_imported_session(&principal, &entry, deadline))
+                .await?;
         }
         match result {
             Ok(_) if record.is_tombstone => response.tombstones += 1,
@@ -169,7 +171,7 @@ impl SessionRequestService {
             Some(login) => {
                 let name =
                     PrincipalName { namespace: &imported.birth.namespace, principal: &login.principal };
-                coordinator.load_global_logouts(name).await?
+                coordinator.principals().load_global_logouts(name).await?
             }
             None => VersionVector::new(),
         };
@@ -192,6 +194,7 @@ impl SessionRequestService {
         if matches!(stored, Ok(None))
             && (record.is_tombstone && session.liveness(now_ms) == SessionValidity::Live
                 || coordinator
+                    .endings()
                     .early_expiry_ms(&record.state, now_ms)
                     .await?
                     .is_some_and(|at_ms| at_ms <= now_ms))
@@ -227,7 +230,10 @@ impl SessionRequestService {
             || birth.redis_after_delete_rule_code == NEVER_RULE_CODE;
         if is_final {
             let name = PrincipalName { namespace: &birth.namespace, principal: "" };
-            self.coordinator.end_session_by_key(name, key, Some(&record.state), reason, deadline).await?;
+            self.coordinator
+                .endings()
+                .end_session_by_key(name, key, Some(&record.state), reason, deadline)
+                .await?;
         }
         Ok(is_final)
     }

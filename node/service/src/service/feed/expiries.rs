@@ -195,7 +195,7 @@ impl ExpiryReporter {
         state.scanned_by_ms = fastest_clock_ms(outbox);
         // This check comes last, because a record can be deleted during the scan.
         let forgotten_until_ms =
-            service.coordinator.engine.expiries_forgotten_until_ms(partition, &filter.namespace);
+            service.coordinator.engine.feeds().expiries_forgotten_until_ms(partition, &filter.namespace);
         if forgotten_until_ms > 0
             && state.reported_until < ExpiryEventPosition::end_of_millisecond(forgotten_until_ms)
         {
@@ -256,7 +256,8 @@ async fn push_expiry(
         return;
     }
     // A `FLUSHDB` leaves no tombstones, so its keys come up only at their deadlines.
-    let flushed_at_ms = outbox.service.coordinator.namespace_ended_at_ms(view.namespace()).await.ok();
+    let flushed_at_ms =
+        outbox.service.coordinator.endings().namespace_ended_at_ms(view.namespace()).await.ok();
     let (at_ms, event) =
         match flushed_at_ms.filter(|at_ms| view.created().wall_ms() < *at_ms && *at_ms < expiry.ms) {
             Some(at_ms) => (at_ms, Event::Revoked(content.to_ended(outbox, REVOKE_REASON_NAMESPACE_LOGOUT))),
@@ -274,7 +275,7 @@ fn fastest_clock_ms(outbox: &Outbox) -> u64 {
 /// Returns a session's record or, if that was deleted, its cached final state.
 async fn load_record(outbox: &Outbox, key: Key) -> Option<Bytes> {
     let engine = &outbox.service.coordinator.engine;
-    engine.read(key).await.ok().flatten().map(|it| it.state).or_else(|| engine.last_live_state(&key))
+    engine.read(key).await.ok().flatten().map(|it| it.state).or_else(|| engine.feeds().last_live_state(&key))
 }
 
 fn report_gap(outbox: &mut Outbox, partition: Partition, until_ms: u64) {

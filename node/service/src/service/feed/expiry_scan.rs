@@ -106,10 +106,11 @@ impl SessionRequestService {
         }
         // Check the removed sessions last. A record that is removed during the scan then appears in at least
         // one of the two sources.
-        for (removed, _) in self.coordinator.engine.recently_expired_sessions(partition) {
+        for (removed, _) in self.coordinator.engine.feeds().recently_expired_sessions(partition) {
             let state = self
                 .coordinator
                 .engine
+                .feeds()
                 .last_live_state(&removed)
                 .filter(|_| key.is_none_or(|key| key == removed));
             if let Some(state) = state {

@@ -62,8 +62,8 @@ impl LogReader {
             open_gaps: BTreeMap::new(),
             peers: PeerLogs::default(),
             // This precedes all reads of version vectors, so each write is covered by one or lies after this position.
-            tail: engine.log_end(),
-            unlogged_change_count: engine.unlogged_version_vector_change_count(),
+            tail: engine.feeds().log_end(),
+            unlogged_change_count: engine.feeds().unlogged_version_vector_change_count(),
             queue: VecDeque::new(),
             complete_until_ms: 0,
             queued_until_ms: 0,
@@ -145,7 +145,7 @@ impl LogReader {
             self.read_from_peers().await;
             return false;
         }
-        let count = self.service.coordinator.engine.unlogged_version_vector_change_count();
+        let count = self.service.coordinator.engine.feeds().unlogged_version_vector_change_count();
         if std::mem::replace(&mut self.unlogged_change_count, count) != count {
             self.behind.extend(self.progress.keys());
         }
@@ -159,17 +159,23 @@ impl LogReader {
     /// Waits until [`Self::read`] may find more.
     pub(super) async fn wait_for_writes(&self) {
         if self.behind.is_empty() {
-            self.service.coordinator.engine.wait_for_log_change(self.tail, self.unlogged_change_count).await;
+            self.service
+                .coordinator
+                .engine
+                .feeds()
+                .wait_for_log_change(self.tail, self.unlogged_change_count)
+                .await;
         }
     }
 
     fn read_tail(&mut self) -> bool {
         let engine = &self.service.coordinator.engine;
         let now_ms = self.service.coordinator.env.clock.wall_ms();
-        let Some((entries, next)) = engine.entries_after_position(self.tail, TAIL_ENTRIES_PER_READ_MAX)
+        let Some((entries, next)) =
+            engine.feeds().entries_after_position(self.tail, TAIL_ENTRIES_PER_READ_MAX)
         else {
             // The position is no longer in memory.
-            self.tail = engine.log_end();
+            self.tail = engine.feeds().log_end();
             self.behind.extend(self.progress.keys());
             return false;
         };
@@ -187,7 +193,8 @@ impl LogReader {
             self.progress.get(partition).map(|it| (*partition, it.delivered_vector(), it.retired_origins()))
         });
         let positions: Vec<_> = positions.collect();
-        let page = self.service.coordinator.engine.read_unread_entries(positions, CATCH_UP_PAGE_BYTES).await;
+        let page =
+            self.service.coordinator.engine.feeds().read_unread_entries(positions, CATCH_UP_PAGE_BYTES).await;
         self.with_early_entries.retain(|partition| !self.behind.contains(partition));
         self.with_early_entries.extend(page.with_early_entries);
         for (partition, skips) in page.skips {

@@ -27,7 +27,7 @@ use super::outbox::{EventSource, Outbox, session_event};
 use super::values::{KnownContent, encode_session, encode_session_without_values};
 use crate::coordinator::DenialReason;
 use crate::service::keys::inspect_key;
-use crate::service::keys::shards::is_shard;
+use crate::shard_fields::is_shard;
 
 const RECORDS_PER_PAGE: usize = 256;
 /// How much of a page a stream keeps while its client is not reading.
@@ -80,7 +80,7 @@ impl StateReporter {
         while lacks_writes() && clock.monotonic() < self.resume_deadline {
             tokio::time::sleep(RESUME_POLL_INTERVAL).await;
         }
-        let is_behind = lacks_writes() || engine.has_skipped_entries(partition);
+        let is_behind = lacks_writes() || engine.feeds().has_skipped_entries(partition);
         let (local, retired) = engine.gap_free_version_vector(partition);
         // The log reader checks the delivered writes of retired origins, but nothing shows what became of later ones.
         let is_uncertain = seen.dots.iter().any(|(origin, seq)| {
@@ -168,7 +168,7 @@ impl StateReporter {
     ) -> Result<(), Failure> {
         self.up_to_date.clear();
         let engine = outbox.service.coordinator.engine.clone();
-        let (repaired, mut stale) = engine.read_repaired_keys(&mut self.repair_position);
+        let (repaired, mut stale) = engine.feeds().read_repaired_keys(&mut self.repair_position);
         let basis = current_basis(outbox).await?;
         if std::mem::replace(&mut self.basis, basis) != basis {
             stale.extend(partitions.keys());
@@ -251,7 +251,7 @@ async fn report_login(outbox: &mut Outbox, write: &Write<'_>, view: &SessionView
 
 async fn current_basis(outbox: &Outbox) -> Result<u64, Failure> {
     let filter = &outbox.filter;
-    let policy = outbox.service.coordinator.hash_policy(&filter.namespace).await?;
+    let policy = outbox.service.coordinator.endings().hash_policy(&filter.namespace).await?;
     Ok(xxh3_64_with_seed(filter.namespace.as_bytes(), policy ^ u64::from(filter.include_changed_values)))
 }
 
@@ -287,7 +287,7 @@ async fn report_record(
     if !view.has_ended() && is_shard(view)? {
         return Ok(());
     }
-    let status = coordinator.settle_session_status(key, record).await?;
+    let status = coordinator.endings().settle_session_status(key, record).await?;
     let view = outbox.open(&status.record)?;
     let content = KnownContent::find(outbox, key, Some(status.record.clone()), &view);
     if let Some(user) = find_logged_out_user(&view) {
@@ -327,7 +327,7 @@ async fn report_record(
         }
         // A `FLUSHDB` leaves no tombstones.
         Some(DenialReason::NamespaceRevoked) => (
-            coordinator.namespace_ended_at_ms(&outbox.filter.namespace).await?,
+            coordinator.endings().namespace_ended_at_ms(&outbox.filter.namespace).await?,
             Some(Event::Revoked(content.to_ended(outbox, REVOKE_REASON_NAMESPACE_LOGOUT))),
         ),
         // A tombstone or the rest of an incomplete record will follow.

@@ -10,9 +10,9 @@ use sojourn_proto::session::v1 as session_pb;
 
 use super::outbox::Outbox;
 use crate::coordinator::LiveSession;
-use crate::service::keys::shards::SCORED_MEMBERS_SET;
 use crate::service::keys::{KEY_NAME_ATTRIBUTE, REDIS_SET_STORAGE_NAME};
 use crate::service::protobuf;
+use crate::shard_fields::SCORED_MEMBERS_SET;
 
 /// Frameworks keep indexes of session IDs in Redis sets, and a record does not show whether it is one.
 const SETS_WITH_SESSION_IDS: [&str; 2] = [REDIS_SET_STORAGE_NAME, SCORED_MEMBERS_SET];
@@ -50,7 +50,8 @@ impl KnownContent {
                 is_same && !view.has_ended() && view.has_full_session_state()
             })
         };
-        let final_state = || outbox.service.coordinator.engine.last_live_state(&key).filter(has_content);
+        let final_state =
+            || outbox.service.coordinator.engine.feeds().last_live_state(&key).filter(has_content);
         Self { state: record.filter(has_content).or_else(final_state), is_erased: false }
     }
 

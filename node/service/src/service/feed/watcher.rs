@@ -277,7 +277,7 @@ impl FeedWatcher {
     fn build_progress_message(&self) -> pb::WatchEvents {
         pb::WatchEvents {
             complete_until_ms: if self.is_scanning() { 0 } else { self.reader.complete_until_ms() },
-            log_retention_ms: self.outbox.service.coordinator.engine.log_retention_ms(),
+            log_retention_ms: self.outbox.service.coordinator.engine.maintenance().log_retention_ms(),
             states: self.outbox.filter.states,
             ..Default::default()
         }

@@ -17,7 +17,7 @@ use tracing::Instrument;
 
 pub(crate) use id_cipher::SessionIdCipher;
 
-use super::dispatch::RoutedRequest;
+use super::request::RoutedRequest;
 use super::{RequestSource, SessionRequestService, SessionResponse};
 use crate::coordinator::{Deadline, SessionOperation};
 

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use sojourn_base::status::Failure;
 use sojourn_base::telemetry::{RequestMethod, traces};
+use sojourn_model::command::{RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite};
+use sojourn_model::internal::versions::NEVER_RULE_CODE;
 use tracing::Span;
 
 use super::RedisKeyService;
@@ -86,5 +88,26 @@ impl RedisKeyService {
             (None, RequestMethod::Get) => coordinator.counters.add_served_reads(count.into()),
             (None, _) => coordinator.counters.add_served_writes(count.into()),
         }
+    }
+}
+
+/// Returns the `Method` label under which a write is counted in the metrics.
+pub(super) fn metrics_label_for_write(write: &RedisKeyWrite) -> RequestMethod {
+    match &write.action {
+        // Such a key is never created again, so this is a logout that keeps the content readable. No quota may stop it.
+        RedisKeyAction::CreateOrReplace(birth)
+            if birth.creation_cause == RedisKeyCreationCause::DeleteAndRecreate
+                && birth.redis_after_delete_rule_code == NEVER_RULE_CODE =>
+        {
+            RequestMethod::Revoke
+        }
+        RedisKeyAction::CreateOrReplace(birth)
+            if birth.creation_cause != RedisKeyCreationCause::Compaction =>
+        {
+            RequestMethod::Create
+        }
+        RedisKeyAction::Delete { .. } => RequestMethod::Revoke,
+        _ if write.changes.is_empty() => RequestMethod::Touch,
+        _ => RequestMethod::Update,
     }
 }

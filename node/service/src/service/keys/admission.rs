@@ -8,7 +8,7 @@ use sojourn_model::command::{RedisKeyAction, RedisKeyCreationCause, RedisKeyWrit
 use sojourn_model::internal::late_delete::NO_LOGOUT_RULE_CODE;
 
 use super::RedisKeyService;
-use super::write::metrics_label_for_write;
+use super::accounting::metrics_label_for_write;
 use crate::admission::{AdmissionGate, Growth, added_bytes};
 use crate::coordinator::PartitionLocation;
 

@@ -19,7 +19,8 @@ use sojourn_replication::{Consistency, PartitionOwnershipView};
 use tokio::sync::SemaphorePermit;
 
 use super::accounting::method_of_failed_request;
-use super::write::{KeyWriteOutcome, metrics_label_for_write};
+use super::accounting::metrics_label_for_write;
+use super::write::KeyWriteOutcome;
 use super::{
     KeyRequestContext, RedisKeyAccessMode, RedisKeyLimits, RedisKeyService, RedisKeyStatus, RedisKeyView,
     UnacknowledgedWrites,

@@ -46,7 +46,7 @@ impl RedisKeyService {
         let duplicates: Vec<_> =
             others.iter().filter(|it| !it.1.is_empty()).map(|it| (it.0, &it.1)).collect();
         if !duplicates.is_empty() {
-            Box::pin(self.coordinator.end_duplicates(&chosen.1, duplicates.into_iter())).await;
+            Box::pin(self.coordinator.endings().end_duplicates(&chosen.1, duplicates.into_iter())).await;
         }
         Ok(chosen.clone())
     }

@@ -36,7 +36,7 @@ impl RedisKeyService {
             // These markers end sessions, so they must not wait for the lists.
             for login in &logins {
                 if let Some(record) = &login.logged_out_record {
-                    coordinator.end_renamed_keys(login.key, record).await;
+                    coordinator.endings().end_renamed_keys(login.key, record).await;
                 }
             }
             for EndedLogin { key, auth, .. } in logins {
@@ -47,7 +47,7 @@ impl RedisKeyService {
         tokio::select! {
             biased;
             () = &mut record => {}
-            () = self.coordinator.engine.wait_for_read_stall() => drop(self.stalled_logouts.run(record, None)),
+            () = self.coordinator.engine.monitor().wait_for_read_stall() => drop(self.stalled_logouts.run(record, None)),
         }
     }
 }

@@ -25,6 +25,6 @@ impl RedisKeyService {
     ) -> Result<bool, Failure> {
         let Some((auth, key)) = late_login(write).zip(key) else { return Ok(false) };
         let name = PrincipalName { namespace: key.namespace(), principal: &auth.principal };
-        Box::pin(self.coordinator.has_global_logout_since(name, key.created().wall_ms())).await
+        Box::pin(self.coordinator.principals().has_global_logout_since(name, key.created().wall_ms())).await
     }
 }

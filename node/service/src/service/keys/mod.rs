@@ -69,11 +69,12 @@ use tokio::sync::{Semaphore, watch};
 
 pub use attempt::{RedisFastPathContext, RedisSlowPathReason};
 pub(crate) use limits::RedisKeyLimits;
+pub(crate) use owner_messages::ScanResult;
 pub use record::{
     JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE, KeyRequestContext, LiveRedisKey, REDIS_SET_STORAGE_NAME,
     RedisKeyView, STRING_VALUE_ATTRIBUTE,
 };
-pub(crate) use scan::{ScanResult, inspect_key};
+pub(crate) use scan::inspect_key;
 pub(crate) use scripts::ScriptStore;
 pub(crate) use settings::RedisKeySettings;
 pub use statistics::KeyCount;
@@ -215,7 +216,7 @@ impl RedisKeyService {
     pub fn is_saturated(&self) -> bool {
         const IN_FLIGHT_REQUESTS_AT_SATURATION: usize = 1_024;
         self.waiting_request_count() >= IN_FLIGHT_REQUESTS_AT_SATURATION
-            || self.coordinator.engine.has_disk_backlog()
+            || self.coordinator.engine.monitor().has_disk_backlog()
     }
 
     /// Unstable. Returns how many requests have started, and wait for the disk or another node.
@@ -257,7 +258,7 @@ impl RedisKeyService {
         let entry = permit.caller().begin_audit("EndNamespace", permit.namespace())?;
         let mut unacknowledged = UnacknowledgedWrites::default();
         unacknowledged.begin_write(&self.replication.partition_owners_and_leases(self.monotonic_now()));
-        let revoke = |deadline| self.coordinator.flush_namespace(permit.namespace(), deadline);
+        let revoke = |deadline| self.coordinator.policies().flush_namespace(permit.namespace(), deadline);
         let result = self.coordinator.run_with_in_flight_slot(None, revoke).await;
         permit.caller().finish_audit(entry, result.as_ref().err().map(|failure| failure.reason().as_str()));
         match result {

@@ -62,7 +62,7 @@ impl RedisKeyService {
             // The previous key may be exempt from a logout that its login does not cover. Checking it after reading the
             // logouts proves that it has survived all of them.
             let name = PrincipalName { namespace, principal: &user.0 };
-            let mut seen_logouts = coordinator.load_global_logouts(name).await?;
+            let mut seen_logouts = coordinator.principals().load_global_logouts(name).await?;
             if coordinator
                 .find_denial_reason(deleted.record_key, &deleted.encoded_record, write.now_ms)
                 .await?

@@ -288,7 +288,7 @@ impl RedisKeyService {
     /// has failed and no node in the region accepts Redis writes.
     pub(super) async fn wait_before_retry(&self, deadline: Deadline) -> Result<(), Failure> {
         if !self.replication.partition_owners_and_leases(self.monotonic_now()).has_partition_owners() {
-            self.coordinator.engine.check_writable()?;
+            self.coordinator.engine.monitor().check_writable()?;
         }
         self.coordinator.check_ready()?;
         if deadline.remaining_wait_time(&*self.coordinator.env.clock).is_zero() {

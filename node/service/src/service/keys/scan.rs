@@ -10,11 +10,12 @@ use sojourn_model::session::{Key, Partition, SessionView};
 use sojourn_replication::GRPC_MESSAGE_TARGET_BYTES;
 
 use super::owner_messages::{PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse};
-use super::shards::{EMPTY_HINT_SET, ROOT_LINK_SET};
+use super::owner_messages::{ScanOptions, ScanResult};
 use super::{KEY_NAME_ATTRIBUTE, LiveRedisKey, RedisKeyService, RedisKeyStatus, wire};
 use crate::access::Role;
 use crate::coordinator::RedisKeyPolicy;
 use crate::service::RequestPermit;
+use crate::shard_fields::{EMPTY_HINT_SET, ROOT_LINK_SET};
 
 /// The maximum number of records that one scan operation examines.
 const RECORDS_EXAMINED_PER_SCAN_MAX: usize = 1_024;
@@ -22,65 +23,6 @@ const RECORDS_EXAMINED_PER_SCAN_MAX: usize = 1_024;
 const RECORDS_PER_SCAN_PAGE: usize = 128;
 /// The maximum number of partitions whose keys are counted concurrently.
 const CONCURRENT_PARTITION_SCANS_MAX: usize = 16;
-/// The maximum number of record keys in a [`ScanResult`].
-pub(super) const LISTED_KEYS_MAX: usize = 100_000;
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ScanOptions {
-    pub(super) include_names: bool,
-    /// The time at which keys must be live. Without it, each page uses the current time.
-    pub(super) at_ms: Option<u64>,
-}
-
-/// The result of scanning part of a namespace for live Redis keys: the names found, key counts, and a cursor
-/// for resuming the scan.
-#[derive(Clone, Debug, Default)]
-pub struct ScanResult {
-    /// The stored key names, if the scan requested them.
-    pub key_names: Vec<Bytes>,
-    /// The record keys of `key_names` if the scan requested those, and otherwise of all counted keys.
-    pub(super) record_keys: Vec<Key>,
-    /// The number of keys under each rule for whether a deleted key may be written again, indexed by the
-    /// rule's numeric tag. Each key counts toward the rule that applied at its creation. Index 0 counts keys
-    /// with no recorded rule.
-    pub key_counts_by_after_delete_rule: [u64; 4],
-    /// The number of keys that a scan cannot return, because their records do not store the key's name.
-    pub keys_without_stored_name: u64,
-    /// The number of keys that have a TTL.
-    pub(crate) keys_with_ttl_count: u64,
-    /// The number of records examined, including those of other namespaces.
-    pub(super) examined_record_count: u64,
-    /// The record key after which to resume the scan, or `None` if the scan is complete.
-    pub next_cursor: Option<Key>,
-}
-
-impl ScanResult {
-    pub fn key_count(&self) -> u64 {
-        self.key_counts_by_after_delete_rule.iter().sum()
-    }
-
-    /// Unstable. Returns each name with its record key. Nodes of the previous release report no record keys.
-    #[doc(hidden)]
-    pub fn into_named_keys(self) -> impl Iterator<Item = (Bytes, Option<Key>)> {
-        let is_complete = self.record_keys.len() == self.key_names.len();
-        let mut keys = self.record_keys.into_iter().filter(move |_| is_complete);
-        self.key_names.into_iter().map(move |name| (name, keys.next()))
-    }
-
-    pub(super) fn merge_page(&mut self, next: Self) {
-        self.record_keys.extend(next.record_keys.into_iter().take(LISTED_KEYS_MAX - self.record_keys.len()));
-        self.key_names.extend(next.key_names);
-        self.key_counts_by_after_delete_rule
-            .iter_mut()
-            .zip(next.key_counts_by_after_delete_rule)
-            .for_each(|(sum, keys)| *sum += keys);
-        self.keys_without_stored_name += next.keys_without_stored_name;
-        self.keys_with_ttl_count += next.keys_with_ttl_count;
-        self.examined_record_count += next.examined_record_count;
-        self.next_cursor = next.next_cursor;
-    }
-}
-
 impl RedisKeyService {
     /// Returns one page of Redis key names, starting after the cursor `after`. The `records` argument is
     /// roughly how many stored records to examine, like `COUNT` in Redis's `SCAN`.

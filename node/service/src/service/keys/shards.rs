@@ -1,23 +1,13 @@
-//! The record fields of sorted sets and sharded collections (data format 10), and the detection of shards
-//! whose key is gone. The Redis front end manages everything else about shards.
+//! Detects shards whose key is gone. The Redis front end manages everything else about shards.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use sojourn_base::status::Failure;
-use sojourn_model::session::view::SessionFieldView;
-use sojourn_model::session::{DecodeError, Key, Session, SessionState, SessionValidity, SessionView};
+use sojourn_model::session::{Key, Session, SessionState, SessionValidity, SessionView};
 
 use super::RedisKeyService;
-
-/// The set that stores a sorted set's members with their scores.
-pub const SCORED_MEMBERS_SET: &str = "redis.zset";
-/// The set that identifies the shards below a record.
-pub const BRANCHES_SET: &str = "redis.branches";
-/// The set that marks a shard. Its member is the record key of the Redis key, followed by that record's branch.
-pub const ROOT_LINK_SET: &str = "redis.root";
-/// The set that marks a key whose shards are all empty, so that a scan need not read them.
-pub const EMPTY_HINT_SET: &str = "redis.empty";
+use crate::shard_fields::{BRANCHES_SET, ROOT_LINK_SET, read_set};
 
 /// A younger shard may belong to a commit that has not reached its key's record yet.
 const ORPHAN_AGE_MS_MIN: u64 = 60_000;
@@ -35,10 +25,6 @@ pub(super) enum LinkState {
 
 /// The root links that a scan has checked.
 pub(super) type CheckedLinks = BTreeMap<Bytes, LinkState>;
-
-pub(crate) fn is_shard(record: SessionView<'_>) -> Result<bool, DecodeError> {
-    Ok(!read_set(record, ROOT_LINK_SET)?.is_empty())
-}
 
 /// Prepares a live record for its import, if it is a shard.
 pub(crate) fn prepare_import(imported: &mut Session, stored: Option<&SessionView<'_>>, now_ms: u64) {
@@ -125,13 +111,4 @@ impl RedisKeyService {
         }
         Ok(if copies.is_empty() { LinkState::RootIsMissing } else { LinkState::Dangling })
     }
-}
-
-fn read_set(mut record: SessionView<'_>, wanted: &str) -> Result<Vec<Bytes>, DecodeError> {
-    let mut found = Vec::new();
-    record.for_each_entry(&[""; 0], |entry| match entry {
-        SessionFieldView::Set(name, members) if name == wanted => found = members,
-        _ => {}
-    })?;
-    Ok(found)
 }

@@ -75,6 +75,6 @@ impl RedisKeyService {
 
     /// Returns the memory used by this node's cached records, in bytes.
     pub fn record_cache_used_bytes(&self) -> u64 {
-        self.coordinator.engine.stats().cache_bytes
+        self.coordinator.engine.monitor().stats().cache_bytes
     }
 }

@@ -17,11 +17,11 @@ use sojourn_proto::session::v1 as session;
 use sojourn_replication::RedisKeyRequestHandler;
 
 use super::moved_logins::MovedLogin;
+use super::owner_messages::ScanOptions;
 use super::owner_messages::{
     CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse, PreparedWrites,
     ReadRequest,
 };
-use super::scan::ScanOptions;
 use super::{RedisKeyService, ScanResult};
 use crate::coordinator::{CausalToken, RequestPriority};
 

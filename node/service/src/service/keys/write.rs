@@ -8,7 +8,6 @@ use sojourn_model::command::{Command, RedisKeyAction, RedisKeyCreationCause, Red
 use sojourn_model::internal::carry_over::recreate_as_rewrite;
 use sojourn_model::internal::early_collection::date_key_creation;
 use sojourn_model::internal::late_delete::NO_LOGOUT_RULE_CODE;
-use sojourn_model::internal::versions::NEVER_RULE_CODE;
 use sojourn_model::session::{Dot, Key, Partition, SessionView};
 use sojourn_model::step::SessionCommandError;
 use sojourn_replication::core::FailoverStatus;
@@ -17,6 +16,7 @@ use sojourn_replication::{Consistency, PartitionOwnershipView};
 use sojourn_storage::engine::{Durability, EngineError, ExecuteOptions, LoggedWrite, NamespaceUsage};
 
 use super::accounting::UnfinishedRequests;
+use super::accounting::metrics_label_for_write;
 use super::admission::creates_session;
 use super::owner_messages::ends_key;
 use super::{CONCURRENT_KEYS_MAX, RedisKeyService};
@@ -102,27 +102,6 @@ impl<T> KeyWriteOutcome<T> {
             Err(EngineError::Refused(SessionCommandError::Revoked)) => Ok(Self::KeyDeletedOrRecreated),
             Err(error) => Err(error.into()),
         }
-    }
-}
-
-/// Returns the `Method` label under which a write is counted in the metrics.
-pub(super) fn metrics_label_for_write(write: &RedisKeyWrite) -> RequestMethod {
-    match &write.action {
-        // Such a key is never created again, so this is a logout that keeps the content readable. No quota may stop it.
-        RedisKeyAction::CreateOrReplace(birth)
-            if birth.creation_cause == RedisKeyCreationCause::DeleteAndRecreate
-                && birth.redis_after_delete_rule_code == NEVER_RULE_CODE =>
-        {
-            RequestMethod::Revoke
-        }
-        RedisKeyAction::CreateOrReplace(birth)
-            if birth.creation_cause != RedisKeyCreationCause::Compaction =>
-        {
-            RequestMethod::Create
-        }
-        RedisKeyAction::Delete { .. } => RequestMethod::Revoke,
-        _ if write.changes.is_empty() => RequestMethod::Touch,
-        _ => RequestMethod::Update,
     }
 }
 

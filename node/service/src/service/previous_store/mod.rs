@@ -10,7 +10,7 @@ use sojourn_model::session::VersionVector;
 use sojourn_replication::RemoteSessionLookupClient;
 
 use self::login_proof::{LoginProof, hash_user};
-use super::dispatch::RoutedRequest;
+use super::request::RoutedRequest;
 use super::{RequestPermit, SessionRequestService, SessionResponse};
 use crate::access::Role;
 use crate::coordinator::{
@@ -101,7 +101,7 @@ impl SessionRequestService {
         self.coordinator.require_caught_up().await?;
         let evidence = LoginEvidence {
             not_before_ms: self.coordinator.engine.trusted_wall_ms()?,
-            seen_logouts: self.coordinator.load_global_logouts(name).await?,
+            seen_logouts: self.coordinator.principals().load_global_logouts(name).await?,
         };
         Ok(LoginProof { lineage: self.local_cluster_instance_id()?, user_hash: hash_user(name), evidence })
     }
@@ -113,8 +113,8 @@ impl SessionRequestService {
         };
         if user_hash != hash_user(name) {
             // A proof cannot list another user's logouts, so only its time orders them.
-            evidence.seen_logouts = self.coordinator.load_global_logouts(name).await?;
-            if self.coordinator.has_global_logout_since(name, evidence.not_before_ms).await? {
+            evidence.seen_logouts = self.coordinator.principals().load_global_logouts(name).await?;
+            if self.coordinator.principals().has_global_logout_since(name, evidence.not_before_ms).await? {
                 evidence.seen_logouts = VersionVector::new();
             }
         } else if lineage != self.local_cluster_instance_id()? {

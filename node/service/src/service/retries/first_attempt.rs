@@ -12,58 +12,23 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use sojourn_model::command::Update;
-use sojourn_model::internal::attempts::{
-    AttributesSinceRead, FIRST_ATTEMPT_PREFIX, RETRY_PREFIX, compare_attributes,
-};
-use sojourn_model::session::{Dot, Origin, Session, SessionIdSecretHash, VersionVector};
+use sojourn_model::internal::attempts::{AttributesSinceRead, compare_attributes};
+use sojourn_model::session::{Dot, Origin, Session, SessionIdSecretHash};
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::Engine;
 
 use super::RetryDetector;
 use super::keyed_write::KeyedWrite;
+use super::keyed_write::MarkedOverwrite;
 use super::table::AppliedWrite;
 use super::verdict::Verdict;
-use crate::coordinator::{CausalToken, RequestedSession, UpdateSessionRequest};
-
-/// An update of attributes whose idempotency key distinguishes the first attempt from retries.
-pub(super) struct MarkedOverwrite {
-    is_retry: bool,
-    update: Update,
-    /// The writes that the client's read has seen.
-    read: VersionVector,
-}
+use crate::coordinator::RequestedSession;
 
 /// This node's claim on a first attempt, which no other node knows. A retry that asks meanwhile must wait.
 pub(in crate::service) struct LocalClaim<'a> {
     detector: &'a RetryDetector,
     write: &'a KeyedWrite,
     expires_at: Duration,
-}
-
-impl MarkedOverwrite {
-    pub(super) fn from_request(update: &UpdateSessionRequest, target: RequestedSession) -> Option<Self> {
-        let is_retry = update.options.idempotency_key.starts_with(RETRY_PREFIX);
-        if !is_retry && !update.options.idempotency_key.starts_with(FIRST_ATTEMPT_PREFIX) {
-            return None;
-        }
-        let token = CausalToken::decode(&update.options.causal_token).ok();
-        let read = token.filter(|token| token.partition == target.partition).map(|token| token.vector);
-        // A first attempt without a token is claimed, but a retry may have dropped the token of one that was not.
-        let read = read.or_else(|| is_retry.then(VersionVector::new))?;
-        let update = update.requested_update().into_owned();
-        // The record cannot show whether an attempt has set a timeout that another request then replaced.
-        update.idle_timeout_ms.is_none().then_some(Self { is_retry, update, read })
-    }
-
-    /// Returns what is left to do if the attributes are written. Another request may have written them, without a touch.
-    pub(super) fn remainder(&self) -> Update {
-        Update { touch: self.update.touch, exact_deadline: self.update.exact_deadline, ..Update::default() }
-    }
-
-    fn are_conditions_met(&self, session: &Session) -> bool {
-        self.update.expected.iter().all(|it| session.body().is_some_and(|body| it.is_met_by(body)))
-    }
 }
 
 impl RetryDetector {
@@ -124,7 +89,7 @@ impl RetryDetector {
             return AttributesSinceRead::Changed;
         };
         // Tokens have only the total of the retired origins' writes. The read has seen them all if it has seen as many.
-        let retired = self.coordinator.engine.retired_origins(write.partition);
+        let retired = self.coordinator.engine.maintenance().retired_origins(write.partition);
         let is_retired = |origin: Origin| origin == Origin::RETIRED || retired.contains(origin);
         let read_of_retired = overwrite.read.dots.iter().filter(|(origin, _)| is_retired(**origin));
         let has_read_retired =

@@ -1,15 +1,13 @@
-//! Selects the requests that must claim their idempotency key at other replicas.
+//! Describes a request that must claim its idempotency key at other replicas.
 
-use sojourn_model::command::Changes;
+use sojourn_model::command::Update;
+use sojourn_model::internal::attempts::{FIRST_ATTEMPT_PREFIX, RETRY_PREFIX};
 use sojourn_model::session::{Key, Partition, ReplicaId};
-use sojourn_proto::session::PINNED_IDEMPOTENCY_KEY_PREFIX;
-use sojourn_storage::engine::Engine;
+use sojourn_model::session::{Session, VersionVector};
 
-use super::RetryDetector;
-use super::first_attempt::MarkedOverwrite;
 use super::verdict::Repeatability;
-use crate::coordinator::{RequestedSession, SessionOperation};
-use crate::service::RequestSource;
+use crate::coordinator::RequestedSession;
+use crate::coordinator::{CausalToken, UpdateSessionRequest};
 
 /// A write that needs a claim.
 pub(in crate::service) struct KeyedWrite {
@@ -22,65 +20,35 @@ pub(in crate::service) struct KeyedWrite {
     pub(super) marked_overwrite: Option<MarkedOverwrite>,
 }
 
-impl RetryDetector {
-    /// Returns `None` if the operation has no idempotency key, or if the engine's own retry detection suffices.
-    pub(in crate::service) fn write_to_claim(
-        &self,
-        target: RequestedSession,
-        operation: &SessionOperation,
-        source: RequestSource,
-    ) -> Option<KeyedWrite> {
-        let RequestedSession { key, partition, .. } = target;
-        let idempotency_key = operation.key_for_retry_detection()?;
-        let engine = &self.coordinator.engine;
-        if engine.config().idempotency_items_max == 0 {
-            return None;
-        }
-        let request_hash = Engine::hash_request(&key, idempotency_key);
-        // A client can pin its retries to a node, but not to the replica that the node forwards them to. If
-        // this node forwarded an earlier attempt, for example while catching up, its table knows the request.
-        let is_pinned = source == RequestSource::Client
-            && idempotency_key.starts_with(PINNED_IDEMPOTENCY_KEY_PREFIX)
-            && !self.table(partition).knows(request_hash);
-        if is_pinned {
-            return None;
-        }
-        let peers = self.other_replicas_in_region(partition);
-        if peers.is_empty() || engine.find_executed_request(partition, request_hash).is_some() {
-            return None;
-        }
-        let repeatability = repeatability(operation);
-        let marked_overwrite = match operation {
-            SessionOperation::Update(update) if repeatability == Repeatability::UnlessReplicated => {
-                MarkedOverwrite::from_request(update, target)
-            }
-            _ => None,
-        };
-        Some(KeyedWrite { key, partition, request_hash, repeatability, peers, marked_overwrite })
-    }
-
-    fn other_replicas_in_region(&self, partition: Partition) -> Vec<ReplicaId> {
-        let router = &self.coordinator.router;
-        let membership = router.membership();
-        let regions = membership.layout.replicas_for_writes(partition);
-        let replicas = regions.and_then(|regions| regions.get(router.local_region())).into_iter().flatten();
-        replicas.copied().filter(|replica| *replica != router.local_replica()).collect()
-    }
+/// An update of attributes whose idempotency key distinguishes the first attempt from retries.
+pub(super) struct MarkedOverwrite {
+    pub(super) is_retry: bool,
+    pub(super) update: Update,
+    /// The writes that the client's read has seen.
+    pub(super) read: VersionVector,
 }
 
-fn repeatability(operation: &SessionOperation) -> Repeatability {
-    let only_overwrites =
-        |changes: &Changes| changes.add_counters.is_empty() && changes.change_sets.is_empty();
-    match operation {
-        SessionOperation::Rotate(rotate) if only_overwrites(&rotate.changes.changes) => Repeatability::Always,
-        SessionOperation::Update(update) => {
-            let changes = &update.requested_update().changes;
-            if only_overwrites(changes) && changes.set_auth.is_none() {
-                Repeatability::UnlessReplicated
-            } else {
-                Repeatability::Never
-            }
+impl MarkedOverwrite {
+    pub(super) fn from_request(update: &UpdateSessionRequest, target: RequestedSession) -> Option<Self> {
+        let is_retry = update.options.idempotency_key.starts_with(RETRY_PREFIX);
+        if !is_retry && !update.options.idempotency_key.starts_with(FIRST_ATTEMPT_PREFIX) {
+            return None;
         }
-        _ => Repeatability::Never,
+        let token = CausalToken::decode(&update.options.causal_token).ok();
+        let read = token.filter(|token| token.partition == target.partition).map(|token| token.vector);
+        // A first attempt without a token is claimed, but a retry may have dropped the token of one that was not.
+        let read = read.or_else(|| is_retry.then(VersionVector::new))?;
+        let update = update.requested_update().into_owned();
+        // The record cannot show whether an attempt has set a timeout that another request then replaced.
+        update.idle_timeout_ms.is_none().then_some(Self { is_retry, update, read })
+    }
+
+    /// Returns what is left to do if the attributes are written. Another request may have written them, without a touch.
+    pub(super) fn remainder(&self) -> Update {
+        Update { touch: self.update.touch, exact_deadline: self.update.exact_deadline, ..Update::default() }
+    }
+
+    pub(super) fn are_conditions_met(&self, session: &Session) -> bool {
+        self.update.expected.iter().all(|it| session.body().is_some_and(|body| it.is_met_by(body)))
     }
 }

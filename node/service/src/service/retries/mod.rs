@@ -2,7 +2,7 @@
 //!
 //! | module | responsibility |
 //! |---|---|
-//! | `keyed_write` | Selects the requests that need a claim. |
+//! | `selection` | Selects the requests that need a claim. |
 //! | `table` | Pure. One replica's claims and applied requests. |
 //! | `verdict` | Pure. Decides from the replicas' reports whether an attempt may apply its write. |
 //! | `detector` | Takes claims, and reports their outcomes. |
@@ -16,6 +16,7 @@ mod detector;
 mod first_attempt;
 mod keyed_write;
 mod peer;
+mod selection;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -32,8 +33,8 @@ use sojourn_storage::engine::Engine;
 
 pub(super) use self::detector::RetryDetector;
 use self::detector::{ClaimOutcome, unknown_outcome};
-use self::first_attempt::MarkedOverwrite;
-use super::dispatch::RoutedRequest;
+use self::keyed_write::MarkedOverwrite;
+use super::request::RoutedRequest;
 use super::{SessionRequestService, SessionResponse};
 use crate::coordinator::{Deadline, RequestedSession, SessionOperation, UpdateSessionRequest};
 

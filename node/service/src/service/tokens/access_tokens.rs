@@ -209,7 +209,7 @@ impl AccessTokenService {
 
     /// Returns the session's attributes that its namespace's policy lists as claims.
     pub(super) async fn attribute_claims(&self, session: &LiveSession) -> Result<AttributeClaims, Failure> {
-        let policy = self.service.coordinator.policy(&session.namespace).await?;
+        let policy = self.service.coordinator.policies().policy(&session.namespace).await?;
         let attributes = session.attributes.iter().map(|(name, value)| (name.as_str(), value));
         AttributeClaims::select(policy.token_claim_names(), attributes).map_err(|error| {
             let failure =
@@ -247,7 +247,7 @@ impl AccessTokenService {
         // possible.
         let auth_time_ms = match auth.auth_time_ms {
             0 => {
-                let listed_login = self.service.coordinator.load_login_time_ms(
+                let listed_login = self.service.coordinator.principals().load_login_time_ms(
                     permit.namespace(),
                     &auth.principal,
                     session_key,

@@ -194,7 +194,7 @@ impl TokenEndpoints {
     async fn revoke_session_by_claims(&self, caller: &Caller, claims: Claims) -> Result<(), Failure> {
         let permit = self.service.acquire_permit_for(caller, REVOKE_BY_CLAIMS, &claims.namespace)?;
         let revoke = |deadline| {
-            self.service.coordinator.revoke_token_session(
+            self.service.coordinator.principals().revoke_token_session(
                 token_subject(&claims),
                 TOKEN_REVOCATION_REASON,
                 deadline,

@@ -186,7 +186,12 @@ impl HttpOperations {
     ) -> Result<(), Failure> {
         let permit = self.service.acquire_permit_for(caller, BACKCHANNEL_LOGOUT, namespace)?;
         let apply = |deadline| {
-            self.service.coordinator.apply_provider_logout_issued_at(namespace, token, issued_at_s, deadline)
+            self.service.coordinator.principals().apply_provider_logout_issued_at(
+                namespace,
+                token,
+                issued_at_s,
+                deadline,
+            )
         };
         self.service.run_with_admission_and_audit(&permit, None, apply).await
     }

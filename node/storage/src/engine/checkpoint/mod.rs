@@ -6,14 +6,15 @@
 //!
 //! At startup, `open` loads the last checkpoint and replays the log after it.
 
+pub(super) mod data_loss;
 mod incarnation;
 mod metadata_rebuild;
 mod open;
 pub(super) mod progress;
+pub(super) mod progress_counters;
 mod rebuild;
 mod records;
 mod replay;
-pub(super) mod rollback;
 mod stored_log;
 mod truncation;
 mod withheld;

@@ -12,27 +12,27 @@ use sojourn_model::validate::replicated::newest_hlc;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use super::data_loss::{DataLoss, detect_data_loss};
 use super::incarnation::{advance_incarnation, record_startup_time};
 use super::metadata_rebuild::rebuild_partition_metadata;
-use super::progress::CheckpointProgress;
-use super::rebuild::{DataLoss, detect_data_loss};
-use super::rollback::{DiskHighWaterMark, DiskRollbackDetector, take_rollback_marker};
+use super::progress_counters::CheckpointProgress;
 use super::stored_log::StoredLogSummary;
 use crate::engine::clock::WallClockValidator;
-use crate::engine::disk::backlog::DiskBacklog;
 use crate::engine::disk::salvage;
 use crate::engine::error::EngineError;
 use crate::engine::feeds::commits::CommitRingBuffer;
 use crate::engine::feeds::ended_cache::EndedSessionCache;
-use crate::engine::freshness::CaughtUpStatusExpiry;
+use crate::engine::health::disk_backlog::DiskBacklog;
+use crate::engine::health::freshness::CaughtUpStatusExpiry;
+use crate::engine::health::stats::EngineMetricCounters;
 use crate::engine::log::{LogCapacity, ReplicationLog};
+use crate::engine::maintenance::rollback::{DiskHighWaterMark, DiskRollbackDetector, take_rollback_marker};
 use crate::engine::partition::idempotency::IdempotencyCache;
 use crate::engine::partition::metadata::{PartitionMetadata, StoredPartition};
 use crate::engine::partition::{PartitionKeyRange, PartitionState};
 use crate::engine::remote::deferred::DeferredWriteQueue;
 use crate::engine::remote::displaced::DisplacedRecords;
 use crate::engine::shared::{EngineShared, SharedPartitionState, WriteThrottle};
-use crate::engine::stats::EngineMetricCounters;
 use crate::engine::write::pacing::WritePacing;
 use crate::engine::write::stalled::StalledWriteQueue;
 use crate::engine::{Engine, EngineConfig};
@@ -148,7 +148,7 @@ impl Engine {
             record_loss,
         )?;
         shared.resume_incomplete_records()?;
-        Ok(Arc::new(Self { shared: Arc::new(shared) }))
+        Ok(Arc::new(Self::new(Arc::new(shared))))
     }
 }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use sojourn_model::internal::staged::DOT_RESERVATION;
 use sojourn_model::session::{DecodeError, Session};
 
-use super::rebuild::DataLoss;
+use super::data_loss::DataLoss;
 use super::withheld::withhold;
 use crate::engine::disk::corrupt_record_error;
 use crate::engine::error::EngineError;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::engine::disk::salvage;
-use crate::engine::local_records::LocalRecords;
 use crate::engine::log::decode_block;
+use crate::engine::log::local_record_index::LocalRecords;
 use crate::store::keys::{LogBlockKey, StoreKey};
 use crate::store::{Batch, Store, StoreError, Tree};
 

@@ -9,40 +9,35 @@ use bytes::Bytes;
 use sojourn_model::internal::vacancy::{MARKER_RETENTION_MS, vacant_until_ms};
 use sojourn_model::session::{Key, Session, SessionView};
 
-use crate::engine::Engine;
+use crate::engine::maintenance::Maintenance;
 use crate::engine::shared::EngineShared;
 
-impl Engine {
-    /// Unstable. Allows collecting the records of Redis keys and open-ended sessions only until the wall clock
+impl Maintenance {
+    /// Allows collecting the records of Redis keys and open-ended sessions only until the wall clock
     /// reaches `until_ms`. Replication extends this while all replicas keep up. Without replication, there is no limit.
-    #[doc(hidden)]
     pub fn allow_tombstone_collection_until(&self, until_ms: u64) {
         self.shared.tombstone_collection_until_ms.store(until_ms, Ordering::Relaxed);
     }
 
-    /// Unstable. Returns whether all replicas have recently had each other's writes.
-    #[doc(hidden)]
+    /// Returns whether all replicas have recently had each other's writes.
     #[must_use]
     pub fn may_collect_tombstones(&self, now_ms: u64) -> bool {
         self.shared.may_collect_tombstones(now_ms)
     }
 
-    /// Unstable. Records that this node has tombstones for the sessions of all logouts whose records expire before
+    /// Records that this node has tombstones for the sessions of all logouts whose records expire before
     /// `until_ms`. Any later record of the global partition is kept past its expiry.
-    #[doc(hidden)]
     pub fn mark_logouts_applied_until(&self, until_ms: u64) {
         self.shared.logouts_applied_until_ms.store(until_ms, Ordering::Relaxed);
     }
 
-    /// Unstable. Records that all nodes have written the tombstones for the Redis logouts before `until_ms`, so that
+    /// Records that all nodes have written the tombstones for the Redis logouts before `until_ms`, so that
     /// their markers may be collected.
-    #[doc(hidden)]
     pub fn mark_renamed_keys_ended_until(&self, until_ms: u64) {
         self.shared.renamed_keys_ended_until_ms.store(until_ms, Ordering::Relaxed);
     }
 
-    /// Unstable. Returns whether a logout that has expired at `now_ms` may still have to end a session.
-    #[doc(hidden)]
+    /// Returns whether a logout that has expired at `now_ms` may still have to end a session.
     #[must_use]
     pub fn keeps_expired_logouts(&self, now_ms: u64) -> bool {
         !self.shared.has_applied_logouts_until(now_ms)

@@ -28,9 +28,9 @@ use std::time::Duration;
 
 use sojourn_model::session::{Key, Partition};
 
-use crate::engine::Engine;
 use crate::engine::disk::salvage;
 use crate::engine::error::EngineError;
+use crate::engine::maintenance::Maintenance;
 use crate::engine::namespace_usage::UsageByNamespace;
 use crate::engine::partition::idempotency::IdempotencyCache;
 use crate::engine::partition::metadata;
@@ -44,7 +44,7 @@ const RECORD_DELETES_PER_BATCH_MAX: usize = 256;
 /// The pause between two deletion batches, so that other work can use the disk.
 const PAUSE_BETWEEN_DELETE_BATCHES: Duration = Duration::from_millis(5);
 
-impl Engine {
+impl Maintenance {
     /// Returns whether this node stores any data for `partition`. Data that is only waiting to be deleted,
     /// because the partition has moved to other nodes, does not count.
     #[must_use]

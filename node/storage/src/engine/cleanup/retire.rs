@@ -3,9 +3,9 @@
 
 use sojourn_model::session::{Partition, RetiredOrigins, VersionVector};
 
-use crate::engine::Engine;
+use crate::engine::maintenance::Maintenance;
 
-impl Engine {
+impl Maintenance {
     /// Returns a partition's retired origins: past node incarnations that its version vector no longer lists,
     /// because every replica has all of their writes.
     #[must_use]

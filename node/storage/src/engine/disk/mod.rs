@@ -8,7 +8,6 @@
 //! session has ended if a peer reports so, or if a peer that received all the lost writes no longer has the
 //! record.
 
-pub(super) mod backlog;
 mod digest_rebuild;
 pub(super) mod load;
 pub(super) mod read_queue;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use sojourn_model::session::{Origin, Partition, RetiredOrigins, VersionVector};
 
+use super::Feeds;
 use super::UnreadEntries;
-use crate::engine::Engine;
 use crate::engine::log::{ConsecutiveLogEntries, LogEntry};
 use crate::engine::partition::PartitionState;
 use crate::engine::shared::EngineShared;
@@ -50,9 +50,8 @@ type PlannedRun = (ConsecutiveLogEntries, u64);
 #[derive(Default)]
 struct ReadPlan(BTreeMap<u64, BTreeMap<(Partition, Origin), PlannedRun>>);
 
-impl Engine {
-    /// Unstable. Reads the entries after a position in each partition. Stops after the block that exceeds `bytes_max`.
-    #[doc(hidden)]
+impl Feeds {
+    /// Reads the entries after a position in each partition. Stops after the block that exceeds `bytes_max`.
     pub async fn read_unread_entries<'p>(
         &self,
         positions: impl IntoIterator<Item = (Partition, &'p VersionVector, &'p RetiredOrigins)>,
@@ -74,9 +73,8 @@ impl Engine {
         plan.read(&self.shared, bytes_max, page).await
     }
 
-    /// Unstable. Like [`Self::read_unread_entries`], for a reader at another replica. The skips list only the origins
+    /// Like [`Self::read_unread_entries`], for a reader at another replica. The skips list only the origins
     /// whose entries start later than wanted.
-    #[doc(hidden)]
     pub async fn read_wanted_entries(
         &self,
         wanted: &BTreeMap<Partition, WantedWrites>,
@@ -101,8 +99,7 @@ impl Engine {
         plan.read(&self.shared, bytes_max, page).await
     }
 
-    /// Unstable. Returns whether the partition's version vector counts writes that this node never applied.
-    #[doc(hidden)]
+    /// Returns whether the partition's version vector counts writes that this node never applied.
     #[must_use]
     pub fn has_skipped_entries(&self, partition: Partition) -> bool {
         let cell = self.shared.partition_cell(partition);

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::engine::Engine;
+use super::Feeds;
 use crate::engine::log::LogEntry;
 
 /// The number of lazy entries that justifies a separate message.
@@ -140,7 +140,7 @@ pub struct CommitFeed {
     entries_missed_by_lagging: u64,
 }
 
-impl Engine {
+impl Feeds {
     /// Subscribes to the writes that this node commits from now on.
     #[must_use]
     pub fn subscribe_commits(&self) -> CommitFeed {

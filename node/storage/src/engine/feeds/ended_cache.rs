@@ -9,7 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use sojourn_model::session::{DecodeLimits, Key, Partition, SessionState, SessionView};
 
-use crate::engine::Engine;
+use super::Feeds;
 use crate::engine::partition::deleted_expiries::LatestExpiries;
 
 /// The estimated memory that the cache uses for each session in addition to its encoded record, in bytes.
@@ -44,7 +44,7 @@ struct EndedSession {
     insertion_number: u64,
 }
 
-impl Engine {
+impl Feeds {
     /// Returns the encoded state that a session had just before it was revoked or expired, if that state is
     /// still cached.
     #[must_use]
@@ -63,9 +63,8 @@ impl Engine {
             .collect()
     }
 
-    /// Unstable. Drops the content of the cached final states that match. A deleted record's state then looks like
+    /// Drops the content of the cached final states that match. A deleted record's state then looks like
     /// that of a lapsed session, so that its expiry can still be reported.
-    #[doc(hidden)]
     pub fn forget_ended_states(&self, matches: impl Fn(&Bytes) -> bool) {
         let cache = &self.shared.ended_session_cache;
         cache.forget_content(cache.insertion_count(), matches);

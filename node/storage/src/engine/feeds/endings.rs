@@ -10,12 +10,12 @@ use sojourn_model::internal::EndingPrefix;
 use sojourn_model::internal::erasure::ERASURE_REASON;
 use sojourn_model::session::{Key, Session, SessionState, SessionValidity, SessionView};
 
+use super::Feeds;
 use super::key_feed::RecordKeyReceiver;
-use crate::engine::Engine;
 use crate::engine::shared::EngineShared;
 
 #[doc(hidden)]
-impl Engine {
+impl Feeds {
     /// Subscribes to the keys of changed logout and policy records, and of sessions with conflicting logins.
     pub fn subscribe_possible_endings(&self) -> RecordKeyReceiver {
         RecordKeyReceiver::new(Arc::clone(&self.shared.ending_queue))

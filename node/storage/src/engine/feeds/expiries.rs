@@ -6,12 +6,12 @@
 use bytes::Bytes;
 use sojourn_model::session::{Key, Partition, Session, SessionView};
 
-use crate::engine::Engine;
+use super::Feeds;
 use crate::engine::partition::PartitionState;
 use crate::engine::partition::vectors::ReceivedDots;
 use crate::engine::shared::EngineShared;
 
-impl Engine {
+impl Feeds {
     /// Returns the time after which `recently_expired_sessions` lists every expired session, in milliseconds
     /// since the Unix epoch. Sessions that expired at or before that time may be missing.
     #[must_use]
@@ -20,9 +20,8 @@ impl Engine {
         shared.config.partitions().map(|it| shared.expiries_forgotten_until_ms(it, None)).max().unwrap_or(0)
     }
 
-    /// Unstable. Returns an upper bound on the expiry times of the unrevoked sessions that are neither stored nor in
+    /// Returns an upper bound on the expiry times of the unrevoked sessions that are neither stored nor in
     /// [`Self::recently_expired_sessions`], or 0 if there are none. Call this after reading those two sources.
-    #[doc(hidden)]
     #[must_use]
     pub fn expiries_forgotten_until_ms(&self, partition: Partition, namespace: &str) -> u64 {
         self.shared.expiries_forgotten_until_ms(partition, Some(namespace))

@@ -7,12 +7,12 @@ use parking_lot::Mutex;
 use sojourn_model::session::{Key, Partition};
 use tokio::sync::Notify;
 
-use crate::engine::Engine;
+use super::Feeds;
 
 /// The maximum number of keys in a queue of records to check with other replicas. The queued records are idle
 /// sessions, or records that lack some writes.
 ///
-/// Dropping a key from a full queue is safe. The next expiry scan or [`Engine::list_incomplete_record_keys`]
+/// Dropping a key from a full queue is safe. The next expiry scan or [`Feeds::list_incomplete_record_keys`]
 /// finds it again.
 const QUEUED_KEYS_MAX: usize = 16_384;
 
@@ -43,7 +43,7 @@ pub struct RecordKeyReceiver {
     queue: Arc<BoundedRecordKeyQueue>,
 }
 
-impl Engine {
+impl Feeds {
     /// Subscribes to the keys of records that are incomplete, because this node has received only some of
     /// their writes. The subscriber should fetch the full records from peers.
     #[must_use]

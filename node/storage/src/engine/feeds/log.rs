@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use sojourn_model::session::{Origin, Partition, RetiredOrigins, VersionVector};
 
-use crate::engine::Engine;
+use super::Feeds;
 use crate::engine::log::{LogEntry, LogPosition};
 use crate::engine::shared::EngineShared;
 
@@ -42,7 +42,7 @@ impl UnreadEntries {
     }
 }
 
-impl Engine {
+impl Feeds {
     /// Returns the position after the newest log entry.
     #[must_use]
     pub fn log_end(&self) -> LogPosition {

@@ -10,6 +10,15 @@ pub(super) mod key_feed;
 mod log;
 pub(super) mod repairs;
 
+use std::sync::Arc;
+
+use super::shared::EngineShared;
+
 pub use commits::CommitFeed;
 pub use key_feed::RecordKeyReceiver;
 pub use log::UnreadEntries;
+
+/// Reports what has changed: commits, log entries, ended sessions, and keys that need a lookup on peers.
+pub struct Feeds {
+    pub(super) shared: Arc<EngineShared>,
+}

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use sojourn_model::session::{Key, Partition};
 
-use crate::engine::Engine;
+use super::Feeds;
 
 const REMEMBERED_REPAIRS_MAX: usize = 4_096;
 
@@ -37,10 +37,9 @@ impl RepairHistory {
     }
 }
 
-impl Engine {
-    /// Unstable. Returns the records that were repaired after `position`, and the partitions for which that list is
+impl Feeds {
+    /// Returns the records that were repaired after `position`, and the partitions for which that list is
     /// incomplete. Advances `position`, which is `None` at first.
-    #[doc(hidden)]
     pub fn read_repaired_keys(&self, position: &mut Option<u64>) -> (Vec<Key>, Vec<Partition>) {
         self.shared.repair_history.lock().read(position)
     }

@@ -1,9 +1,8 @@
 //! Decides how large the log may be, and estimates how long it keeps a write.
 
-use std::time::Duration;
-
+use super::capacity_state::RateSample;
+use crate::engine::maintenance::Maintenance;
 use crate::engine::shared::EngineShared;
-use crate::engine::{Engine, EngineConfig};
 use crate::store::space::DiskSpace;
 
 /// Startup reads the whole log, so it grows automatically only up to this size.
@@ -19,53 +18,6 @@ const LOG_BYTES_PER_INDEX_BYTE: u64 = 32;
 /// The log shrinks to keep the disk usage below this, down to the disk's size divided by `SHRUNK_LOG_DIVISOR`.
 const DISK_PERCENT_MAX: u64 = 65;
 const SHRUNK_LOG_DIVISOR: u64 = 32;
-/// The write rate is averaged over one to two such periods.
-const RATE_PERIOD: Duration = Duration::from_secs(300);
-
-#[derive(Clone, Copy)]
-struct RateSample {
-    at: Duration,
-    written_bytes: u64,
-}
-
-pub(in crate::engine) struct LogCapacity {
-    pub(in crate::engine) retention_ms_max: u64,
-    limit_bytes: u64,
-    may_grow: bool,
-    older_sample: RateSample,
-    newer_sample: RateSample,
-}
-
-impl LogCapacity {
-    pub(in crate::engine) fn new(config: &EngineConfig, now: Duration) -> Self {
-        let sample = RateSample { at: now, written_bytes: 0 };
-        Self {
-            retention_ms_max: u64::MAX,
-            limit_bytes: config.log_disk_bytes_max,
-            may_grow: false,
-            older_sample: sample,
-            newer_sample: sample,
-        }
-    }
-
-    pub(in crate::engine) fn limit_bytes(&self) -> u64 {
-        self.limit_bytes
-    }
-
-    fn add_sample(&mut self, sample: RateSample) {
-        if sample.at.saturating_sub(self.newer_sample.at) >= RATE_PERIOD {
-            self.older_sample = std::mem::replace(&mut self.newer_sample, sample);
-        }
-    }
-
-    fn retention_ms(&self, now: RateSample) -> u64 {
-        let elapsed_ms = now.at.saturating_sub(self.older_sample.at).as_millis();
-        let written_bytes = now.written_bytes.saturating_sub(self.older_sample.written_bytes);
-        let by_size = (u128::from(self.limit_bytes) * elapsed_ms).checked_div(written_bytes.into());
-        by_size.and_then(|ms| u64::try_from(ms).ok()).unwrap_or(u64::MAX).min(self.retention_ms_max)
-    }
-}
-
 #[derive(Clone, Copy)]
 struct Usage {
     log_bytes: u64,
@@ -95,24 +47,21 @@ fn affordable_bytes(space: DiskSpace, log_bytes: u64) -> u64 {
         .max(space.capacity_bytes / SHRUNK_LOG_DIVISOR)
 }
 
-impl Engine {
-    /// Unstable. Lets the log exceed `log_disk_bytes_max` while disk space and memory are plentiful. Call this before
+impl Maintenance {
+    /// Lets the log exceed `log_disk_bytes_max` while disk space and memory are plentiful. Call this before
     /// starting the workers. Blocks on disk I/O.
-    #[doc(hidden)]
     pub fn allow_log_growth(&self) {
         self.shared.log_capacity.lock().may_grow = true;
         self.shared.update_log_limit();
     }
 
-    /// Unstable. Returns the current size limit of the log on disk.
-    #[doc(hidden)]
+    /// Returns the current size limit of the log on disk.
     #[must_use]
     pub fn log_limit_bytes(&self) -> u64 {
         self.shared.log_capacity.lock().limit_bytes
     }
 
-    /// Unstable. Returns how long the log keeps a write at the recent write rate. It is below the age limit.
-    #[doc(hidden)]
+    /// Returns how long the log keeps a write at the recent write rate. It is below the age limit.
     #[must_use]
     pub fn log_retention_ms(&self) -> u64 {
         let now = self.shared.sample_log_rate();
@@ -186,16 +135,5 @@ mod tests {
         };
         assert_eq!(affordable(30 * GIB, 0, 20 * GIB), GIB);
         assert_eq!(affordable(20 * GIB, 10 * GIB, 0), affordable(10 * GIB, 0, 0));
-    }
-
-    #[test]
-    fn retention_follows_the_recent_rate() {
-        let mut capacity = LogCapacity::new(&EngineConfig::default(), Duration::ZERO);
-        capacity.retention_ms_max = 9_000_000;
-        let sample = |periods| RateSample { at: RATE_PERIOD * periods, written_bytes: 128 << 20 };
-        assert_eq!(capacity.retention_ms(sample(1)), 600_000);
-        capacity.add_sample(sample(1));
-        capacity.add_sample(sample(2));
-        assert_eq!(capacity.retention_ms(sample(2)), 9_000_000);
     }
 }

@@ -6,7 +6,9 @@
 
 mod block;
 mod capacity;
+mod capacity_state;
 mod index;
+pub(super) mod local_record_index;
 mod position;
 mod writer;
 
@@ -18,7 +20,7 @@ use tokio::sync::{Notify, watch};
 
 pub use block::LogEntry;
 pub(super) use block::{LogBlock, LogEntryView};
-pub(super) use capacity::LogCapacity;
+pub(super) use capacity_state::LogCapacity;
 pub(super) use index::{ConsecutiveLogEntries, LogIndex};
 pub use position::LogPosition;
 

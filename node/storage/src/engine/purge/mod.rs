@@ -19,17 +19,17 @@ use std::sync::atomic::Ordering;
 
 use self::schedule::AgeLimit;
 use self::worker::PurgeWorker;
+use super::EngineError;
+use super::maintenance::Maintenance;
 use super::shared::EngineShared;
-use super::{Engine, EngineError};
 use crate::store::keys::RECORDS_UNCHANGED_KEY;
 use crate::store::{Batch, StoreError, Tree};
 
-impl Engine {
-    /// Unstable. Starts purging outdated data at the given age. Call this once, before any write. Blocks on disk I/O.
+impl Maintenance {
+    /// Starts purging outdated data at the given age. Call this once, before any write. Blocks on disk I/O.
     ///
     /// # Errors
     /// Fails if the disk fails.
-    #[doc(hidden)]
     pub fn start_purging(&self, age_ms_max: u64) -> Result<(), EngineError> {
         let shared = &self.shared;
         let limit = AgeLimit { ms: age_ms_max };
@@ -39,9 +39,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Unstable. Returns a time in milliseconds since the Unix epoch, or 0 if there is none yet. What this node had
+    /// Returns a time in milliseconds since the Unix epoch, or 0 if there is none yet. What this node had
     /// overwritten or removed before it is gone from its log and its database. Set-aside corrupt databases are not purged.
-    #[doc(hidden)]
     #[must_use]
     pub fn purged_until_ms(&self) -> u64 {
         let until_ms = self.shared.purged_until_ms.load(Ordering::Relaxed);

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::engine::Engine;
+use crate::engine::maintenance::Maintenance;
 use crate::engine::partition::{CACHE_EVICTION_CANDIDATES_MAX, CACHE_SLOT_OVERHEAD_BYTES, PartitionState};
 use crate::engine::shared::{EngineShared, SharedPartitionState};
 
@@ -16,7 +16,7 @@ use crate::engine::shared::{EngineShared, SharedPartitionState};
 const EVICTION_ATTEMPTS_PER_REQUEST_MAX: usize = 4;
 const EVICTION_BATCH_BYTES_MAX: usize = 4 << 20;
 
-impl Engine {
+impl Maintenance {
     /// Returns the memory that cached records use, in bytes.
     #[must_use]
     pub fn cache_bytes(&self) -> usize {
@@ -29,11 +29,10 @@ impl Engine {
         self.shared.cache_limit_bytes.load(Ordering::Relaxed)
     }
 
-    /// Unstable. Makes room for the next records in one batch.
+    /// Makes room for the next records in one batch.
     ///
     /// A request that evicts a record immediately reuses its memory, so a shrunken cache would stay scattered over all of
     /// its former pages. After a batch, the allocator fills its oldest pages first, and the others drain.
-    #[doc(hidden)]
     pub fn evict_ahead(&self) {
         self.shared.evict_until_free((self.cache_limit_bytes() / 16).min(EVICTION_BATCH_BYTES_MAX));
     }

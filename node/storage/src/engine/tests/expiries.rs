@@ -9,7 +9,7 @@ const EXPIRED_AT_MS: u64 = START_MS + 1_800_000;
 const LONG_AFTER_DEADLINE_MS: u64 = 9_000_000;
 
 fn forgotten_ms(engine: &Engine) -> u64 {
-    engine.expiries_forgotten_until_ms(PARTITION, "web")
+    engine.feeds().expiries_forgotten_until_ms(PARTITION, "web")
 }
 
 async fn open_with_session(node: &TestNode) -> Arc<Engine> {
@@ -38,8 +38,8 @@ async fn restart_forgets_only_the_expiries_of_deleted_records() {
     assert_eq!(forgotten_ms(&engine), 0);
     let engine = node.crash_and_reopen(engine);
     assert_eq!((forgotten_ms(&engine), engine.expirations_known_since_ms()), (EXPIRED_AT_MS, EXPIRED_AT_MS));
-    assert_eq!(engine.expiries_forgotten_until_ms(PARTITION, "other"), 0);
-    assert_eq!(engine.expiries_forgotten_until_ms(Partition(1), "web"), 0);
+    assert_eq!(engine.feeds().expiries_forgotten_until_ms(PARTITION, "other"), 0);
+    assert_eq!(engine.feeds().expiries_forgotten_until_ms(Partition(1), "web"), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -49,9 +49,9 @@ async fn forgetting_the_content_keeps_the_expiry() {
     run_command(&engine, 1, set_attribute("name", "private")).await.unwrap();
     sweep_much_later(&node, &engine).await;
     let is_private = |state: &Bytes| state.windows(7).any(|it| it == b"private");
-    engine.forget_ended_states(|_| false);
+    engine.feeds().forget_ended_states(|_| false);
     assert!(is_private(&engine.last_live_state(&key(1)).unwrap()));
-    engine.forget_ended_states(is_private);
+    engine.feeds().forget_ended_states(is_private);
     let state = engine.last_live_state(&key(1)).unwrap();
     let head = Session::decode(&state, &DecodeLimits::default()).unwrap();
     assert!(!is_private(&state) && head.has_ended());

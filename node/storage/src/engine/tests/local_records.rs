@@ -19,12 +19,15 @@ async fn local_records_outlast_a_crash_and_a_purge_and_stay_out_of_the_feed() {
     assert_eq!(engine.local_records(), expected);
     assert!(engine.read(key(1)).await.unwrap().is_none());
 
-    engine.start_purging(16_000).unwrap();
+    engine.maintenance().start_purging(16_000).unwrap();
     trust_clock(&engine);
     for _ in 0..40 {
         tokio::time::sleep(Duration::from_secs(1)).await;
         advance_clock(&node, 1_000);
     }
-    assert!(engine.purged_until_ms() >= START_MS, "a local record must not hold back the purge");
+    assert!(
+        engine.maintenance().purged_until_ms() >= START_MS,
+        "a local record must not hold back the purge"
+    );
     assert_eq!(node.crash_and_reopen(engine).local_records(), expected);
 }

@@ -28,9 +28,9 @@ async fn postpone_last_write(
     let apply = replica.apply_remote_entries(all_log_entries(writer).await);
     let (applied, ()) = futures::join!(tokio::time::timeout(Duration::from_secs(1), apply), stall);
     assert_eq!(applied.unwrap().unwrap().new.len(), 1);
-    assert!(!replica.is_disk_stalled());
+    assert!(!replica.monitor().is_disk_stalled());
     advance_clock(node, 1);
-    assert!(replica.is_disk_stalled());
+    assert!(replica.monitor().is_disk_stalled());
     replica
 }
 
@@ -68,7 +68,7 @@ async fn postponed_logout_survives_a_crash() {
         let node = TestNode::new(1);
         let disk = Arc::default();
         let (replica, writer) = postpone_logout(&node, &disk).await;
-        with_working_disk(&disk, replica.save_log()).unwrap();
+        with_working_disk(&disk, replica.maintenance().save_log()).unwrap();
         if has_checkpoint {
             with_working_disk(&disk, replica.persist()).unwrap();
         }
@@ -101,7 +101,7 @@ async fn postponed_write_beyond_the_record_limit_is_rejected_like_any_other() {
         let disk = Arc::default();
         let mut replica = postpone_last_write(&node, &disk, replica, &last_writer).await;
         if has_crashed {
-            with_working_disk(&disk, replica.save_log()).unwrap();
+            with_working_disk(&disk, replica.maintenance().save_log()).unwrap();
             replica = node.crash_and_reopen(replica);
         }
         assert!(with_working_disk(&disk, read_attribute(&replica, 1, "0")).is_some());
@@ -116,7 +116,7 @@ async fn log_write_counts_as_stalled_after_a_second() {
     let mut write = Box::pin(engine.shared.time_log_write(std::future::pending::<()>()));
     assert!(write.as_mut().now_or_never().is_none());
     advance_clock(&node, 1_000);
-    assert!(!engine.is_disk_stalled());
+    assert!(!engine.monitor().is_disk_stalled());
     advance_clock(&node, 1);
-    assert!(engine.is_disk_stalled());
+    assert!(engine.monitor().is_disk_stalled());
 }

@@ -21,7 +21,11 @@ async fn correct_clock(fast: &Region, peer: &Region) -> usize {
     let verdict = ClockSkewCheckResult { state: ClockState::Agreed, ..ClockSkewCheckResult::default() };
     fast.at(CORRECTED_AT_MS).engine.set_clock_verdict(verdict);
     let delivered = peer.at(CORRECTED_AT_MS).engine.version_vector_for_peers(Partition(0));
-    fast.engine.redate_future_writes(&BTreeMap::from([(Partition(0), delivered)])).await.unwrap()
+    fast.engine
+        .maintenance()
+        .redate_future_writes(&BTreeMap::from([(Partition(0), delivered)]))
+        .await
+        .unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -31,7 +35,7 @@ async fn redated_writes_survive_a_crash_and_reach_the_peer() {
     run_command(&fast.engine, 2, create_command()).await.unwrap();
     assert_eq!(healthy.receive_log(&fast).await.held, 2);
     assert_eq!(correct_clock(&fast, &healthy).await, 2);
-    assert_eq!(fast.engine.redated_record_count(), 2);
+    assert_eq!(fast.engine.maintenance().redated_record_count(), 2);
     let origin = fast.engine.origin();
     let fast = Region { engine: fast.node.crash_and_reopen(fast.engine), node: fast.node };
     assert!(fast.engine.read_origin_entries(Partition(0), origin, 0, 2_000).await.is_err());

@@ -273,7 +273,7 @@ async fn tombstone_is_kept_for_an_absent_replica() {
     present.delete().await;
     trust_clock(&present.at(120 * DAY_MS).engine);
     let sweep = async |allowed_days: u64| {
-        present.engine.allow_tombstone_collection_until(START_MS + allowed_days * DAY_MS);
+        present.engine.maintenance().allow_tombstone_collection_until(START_MS + allowed_days * DAY_MS);
         present.engine.shared.sweep_expired_records(Partition(0), u64::MAX).await.unwrap();
     };
     sweep(1).await;

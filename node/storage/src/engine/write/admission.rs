@@ -7,8 +7,8 @@ use sojourn_model::command::{Command, RedisKeyAction};
 use sojourn_model::session::{Key, Session};
 
 use super::pacing::Pace;
-use crate::engine::Engine;
 use crate::engine::error::EngineError;
+use crate::engine::health::HealthMonitor;
 use crate::engine::shared::EngineShared;
 use crate::store::StoreError;
 
@@ -42,7 +42,7 @@ impl WriteClass {
     }
 }
 
-impl Engine {
+impl HealthMonitor {
     /// Checks whether the engine accepts writes.
     ///
     /// # Errors

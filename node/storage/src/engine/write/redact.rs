@@ -4,17 +4,17 @@ use bytes::Bytes;
 use sojourn_model::internal::erasure::redaction::Redaction;
 use sojourn_model::session::{Key, Session};
 
+use crate::engine::EngineError;
+use crate::engine::maintenance::Maintenance;
 use crate::engine::partition::deltas::ChangedRecordParts;
 use crate::engine::partition::{CacheLookup, PartitionState};
 use crate::engine::shared::EngineShared;
-use crate::engine::{Engine, EngineError};
 
-impl Engine {
-    /// Unstable. Redacts a record in a replicated write.
+impl Maintenance {
+    /// Redacts a record in a replicated write.
     ///
     /// # Errors
     /// This node cannot write, or still lacks an earlier write that the redaction would hide.
-    #[doc(hidden)]
     pub async fn redact(&self, key: Key, redaction: &Redaction) -> Result<(), EngineError> {
         let shared = &self.shared;
         let (_, cell) = shared.partition_cell_for_key(&key)?;

@@ -8,10 +8,10 @@ use std::time::Duration;
 use sojourn_model::command::Command;
 use sojourn_model::session::Key;
 
-use crate::engine::Engine;
+use crate::engine::health::HealthMonitor;
 use crate::engine::shared::EngineShared;
 
-impl Engine {
+impl HealthMonitor {
     /// Makes local writes wait until the monotonic clock reaches `until`. Each call replaces the previous
     /// deadline, and `Duration::ZERO` lets the waiting writes proceed immediately.
     pub fn throttle_writes_until(&self, until: Duration) {

@@ -8,7 +8,6 @@ use sojourn_base::env::Environment;
 use tokio_util::sync::CancellationToken;
 
 use super::directory::DatabaseRole;
-use super::purge::PurgeStage;
 use super::segments::{CleaningRound, Relocation, SegmentWriter};
 use super::{SledStore, StoreConfig};
 use crate::store::files::remove_if_present;
@@ -206,4 +205,9 @@ impl SledStore {
         // The task ends normally only once the store is dropped, when no node is left to report it.
         environment.spawn.spawn_worker("disk upkeep", CancellationToken::new(), Box::pin(task));
     }
+}
+
+pub(super) enum PurgeStage {
+    Cleaning(CleaningRound),
+    Moving,
 }

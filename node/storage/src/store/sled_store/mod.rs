@@ -6,7 +6,8 @@
 //! | `maintenance` | Decides when to clean old segments. |
 //! | `full_disk` | Makes writes wait for free space. |
 //! | `purge` | Erases outdated values from the files. |
-//! | `recovery` | Verifies the database at startup, and repairs it. |
+//! | `startup` | Opens the database, after creating, migrating or repairing it. |
+//! | `recovery` | Verifies and repairs the database. |
 //! | `migration` | Converts the databases of earlier releases. |
 //! | `database`, `directory` | Wrap sled and the data directory. |
 //!
@@ -22,6 +23,7 @@ mod progress;
 mod purge;
 mod recovery;
 mod segments;
+mod startup;
 
 #[cfg(test)]
 mod tests;
@@ -93,7 +95,7 @@ impl SledStore {
     pub fn open(path: impl AsRef<Path>, config: StoreConfig) -> Result<Arc<Self>, StoreError> {
         config.validate()?;
         let directory = DataDirectory::open(path.as_ref())?;
-        let segments = recovery::open_database(&directory, config.cache_bytes)?;
+        let segments = startup::open_database(&directory, config.cache_bytes)?;
         identity::save(&directory.path, &segments)?;
         let log_files = LogFiles::open(&directory.log_path())?;
         let store = Self {

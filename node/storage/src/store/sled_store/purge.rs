@@ -6,16 +6,12 @@
 use super::SledStore;
 use super::directory::DatabaseRole;
 use super::maintenance::MaintenanceState;
+use super::maintenance::PurgeStage;
 use super::segments::CleaningRound;
 use crate::store::{PurgeProgress, Store, StoreError};
 
 /// A purge deletes its copy and waits if the disk has less free space than this.
 const FREE_BYTES_MIN: u64 = 32 << 20;
-
-pub(super) enum PurgeStage {
-    Cleaning(CleaningRound),
-    Moving,
-}
 
 impl SledStore {
     pub(super) fn run_purge_step(&self, end: u64) -> Result<PurgeProgress, StoreError> {

@@ -17,7 +17,7 @@ use sojourn_replication::core::FailoverStatus;
 use sojourn_replication::internal::CommitWatch;
 
 use self::rereads::{Rereads, Uncertainty};
-use super::scan::LISTED_KEYS_MAX;
+use super::owner_messages::LISTED_KEYS_MAX;
 use super::{CONCURRENT_KEYS_MAX, RedisKeyService, ScanResult};
 use crate::access::Role;
 use crate::coordinator::Deadline;

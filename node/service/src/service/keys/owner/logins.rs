@@ -30,7 +30,7 @@ impl RedisKeyService {
             self.record_ended_logins(namespace, logins.ended, deadline).await;
         }
         for sessions in logins.displaced {
-            Box::pin(self.coordinator.evict_displaced_sessions(sessions, deadline)).await;
+            Box::pin(self.coordinator.principals().evict_displaced_sessions(sessions, deadline)).await;
         }
     }
 
@@ -108,8 +108,14 @@ impl RedisKeyService {
                 {
                     auth.continue_attribution(previous_login);
                 }
-                Box::pin(coordinator.index_claims_of_redis_key(namespace, key, auth, deadline_ms, deadline))
-                    .await?;
+                Box::pin(coordinator.principals().index_claims_of_redis_key(
+                    namespace,
+                    key,
+                    auth,
+                    deadline_ms,
+                    deadline,
+                ))
+                .await?;
                 Ok((
                     previous_login.filter(|previous_login| previous_login.principal != auth.principal),
                     displaced,

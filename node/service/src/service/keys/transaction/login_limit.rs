@@ -41,7 +41,11 @@ impl Transaction<'_> {
             }
             if count > 1 {
                 let name = PrincipalName { namespace: &self.namespace, principal };
-                self.service.coordinator.check_room_for_logins(name, count, &written, self.deadline).await?;
+                self.service
+                    .coordinator
+                    .principals()
+                    .check_room_for_logins(name, count, &written, self.deadline)
+                    .await?;
             }
         }
         Ok(true)

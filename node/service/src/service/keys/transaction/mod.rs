@@ -44,13 +44,13 @@ use self::login_limit::LoginLock;
 pub use self::snapshot::KeySnapshot;
 pub(super) use self::unfinalized::{UnfinalizedCommits, owner_changed_mid_write_error};
 use super::accounting::method_of_failed_request;
+use super::accounting::metrics_label_for_write;
 use super::key_state::TransactionKeyState;
 use super::locks::LOCK_TTL;
 use super::owner_messages::{
     PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse, ReadRequest,
 };
 use super::record::record_version;
-use super::write::metrics_label_for_write;
 use super::{
     CONCURRENT_KEYS_MAX, KeyRequestContext, RedisKeyAccessMode, RedisKeyLimits, RedisKeyService,
     RedisKeyStatus, RedisKeyView, RedisSlowPathReason, wire,

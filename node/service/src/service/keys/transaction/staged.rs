@@ -82,7 +82,7 @@ impl Transaction<'_> {
             }
         }
         // A flush would delete only the keys that were prepared before its cutoff.
-        if service.coordinator.namespace_ended_at_ms(&self.namespace).await? > started_ms {
+        if service.coordinator.endings().namespace_ended_at_ms(&self.namespace).await? > started_ms {
             return Ok(PartitionOwnerResponse::Conflict);
         }
         if !self.submit(intent, serving_hash.unwrap_or_default()).await? {

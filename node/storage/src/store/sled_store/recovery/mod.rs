@@ -1,4 +1,4 @@
-//! Opens the database at startup, and repairs it if it is corrupt.
+//! Verifies the database, and repairs it if it is corrupt.
 //!
 //! A corrupt database is renamed first, which works on a full disk, and is never written again. Its replacement is
 //! built under another name, so that an interrupted repair simply starts over.
@@ -14,39 +14,10 @@ use std::path::Path;
 use self::sync_mark::SyncMark;
 use super::database::{SledDatabase, corruption};
 use super::directory::{DataDirectory, DatabaseRole};
-use super::migration;
-use super::segments::{Relocation, SegmentLog};
+use super::segments::SegmentLog;
 use crate::store::files::remove_if_present;
 use crate::store::keys::REBUILD_MARKER_KEY;
 use crate::store::{StoreError, Tree};
-
-/// Opens the directory's database, after creating, migrating or repairing it if necessary.
-pub(super) fn open_database(directory: &DataDirectory, cache_bytes: u64) -> Result<SegmentLog, StoreError> {
-    Relocation::recover(directory)?;
-    let current = directory.database_path(DatabaseRole::Current);
-    let segments = if let Some(legacy) = &directory.legacy_layout {
-        migration::migrate(directory, legacy, cache_bytes)?
-    } else if directory.has_database(DatabaseRole::Current)? {
-        // A crash may have interrupted the last step of a repair.
-        directory.archive_corrupt_database()?;
-        match open_existing(&current, cache_bytes) {
-            Err(error @ StoreError::Corrupt { .. }) => {
-                directory.set_database_aside(&error)?;
-                repair(directory, cache_bytes)?
-            }
-            opened => opened?,
-        }
-    } else if directory.has_database(DatabaseRole::Corrupt)? || directory.contains(identity::FILE_NAME)? {
-        repair(directory, cache_bytes)?
-    } else {
-        let segments = create(&directory.database_path(DatabaseRole::Unfinished), cache_bytes)?;
-        directory.rename_database(DatabaseRole::Unfinished, DatabaseRole::Current)?;
-        segments
-    };
-    migration::remove_legacy_files(directory)?;
-    remove_if_present(&directory.database_path(DatabaseRole::Unfinished))?;
-    Ok(segments)
-}
 
 pub(super) fn open_existing(path: &Path, cache_bytes: u64) -> Result<SegmentLog, StoreError> {
     let mark = SyncMark::read(path)?;
@@ -71,7 +42,7 @@ pub(super) fn create(path: &Path, cache_bytes: u64) -> Result<SegmentLog, StoreE
     Ok(segments)
 }
 
-fn repair(directory: &DataDirectory, cache_bytes: u64) -> Result<SegmentLog, StoreError> {
+pub(super) fn repair(directory: &DataDirectory, cache_bytes: u64) -> Result<SegmentLog, StoreError> {
     let source = directory.database_path(DatabaseRole::Corrupt);
     let target = directory.database_path(DatabaseRole::Unfinished);
     remove_if_present(&target)?;

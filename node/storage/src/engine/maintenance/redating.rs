@@ -16,17 +16,18 @@ use sojourn_model::session::retention::RETENTION_AFTER_LAST_USE_MS;
 use sojourn_model::session::{Key, Partition, Session, VersionVector};
 use sojourn_model::validate::replicated::newest_hlc;
 
-use super::log::{LogEntryView, read_block};
-use super::partition::ScanScope;
-use super::partition::deltas::ChangedRecordParts;
-use super::partition::{CacheLookup, PartitionState};
-use super::shared::EngineShared;
-use super::{Engine, EngineError};
+use super::Maintenance;
+use crate::engine::EngineError;
+use crate::engine::log::{LogEntryView, read_block};
+use crate::engine::partition::ScanScope;
+use crate::engine::partition::deltas::ChangedRecordParts;
+use crate::engine::partition::{CacheLookup, PartitionState};
+use crate::engine::shared::EngineShared;
 
 const RECORDS_PER_PAGE: usize = 256;
 
-impl Engine {
-    /// Unstable. Redates this node's future-dated writes, and returns the number of changed records. `delivered`
+impl Maintenance {
+    /// Redates this node's future-dated writes, and returns the number of changed records. `delivered`
     /// must cover every write that any other replica has applied.
     ///
     /// Nothing changes if another node has made or accepted such a write. The clocks may then all have been set back,
@@ -34,7 +35,6 @@ impl Engine {
     ///
     /// # Errors
     /// Fails if the disk fails, or unless a majority confirms this node's clock.
-    #[doc(hidden)]
     pub async fn redate_future_writes(
         &self,
         delivered: &BTreeMap<Partition, VersionVector>,
@@ -55,8 +55,7 @@ impl Engine {
         Ok(keys.len())
     }
 
-    /// Unstable. Returns how many records this node has redated since it started.
-    #[doc(hidden)]
+    /// Returns how many records this node has redated since it started.
     #[must_use]
     pub fn redated_record_count(&self) -> u64 {
         self.shared.redated_record_count.load(Ordering::Relaxed)

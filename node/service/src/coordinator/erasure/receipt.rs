@@ -10,16 +10,16 @@ use sojourn_model::internal::erasure::progress::{ErasureId, NodeProgress};
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::directory::v1::{self as pb, ErasureStage};
 
+use super::Erasures;
 use super::token::ReceiptToken;
-use crate::coordinator::{RequestCoordinator, check_namespace};
+use crate::coordinator::check_namespace;
 
-impl RequestCoordinator {
-    /// Unstable. Reports how far an erasure has progressed.
+impl Erasures<'_> {
+    /// Reports how far an erasure has progressed.
     ///
     /// # Errors
     /// This cluster did not issue `token` for `namespace`.
-    #[doc(hidden)]
-    pub async fn erasure_receipt(&self, namespace: &str, token: &str) -> Result<pb::ErasureReceipt, Failure> {
+    pub async fn erasure_receipt(self, namespace: &str, token: &str) -> Result<pb::ErasureReceipt, Failure> {
         check_namespace(namespace)?;
         let token = ReceiptToken::decode(token, &self.derive_token_secret(namespace)).ok_or_else(|| {
             Failure::invalid_field("token", "the token of an erasure in this cluster and namespace")
@@ -28,7 +28,7 @@ impl RequestCoordinator {
     }
 
     pub(super) async fn build_erasure_receipt(
-        &self,
+        self,
         namespace: &str,
         token: ReceiptToken,
     ) -> Result<pb::ErasureReceipt, Failure> {
@@ -36,11 +36,11 @@ impl RequestCoordinator {
         // Version vectors also cover a write that was lost with its node's disk.
         let may_have_expired =
             self.engine.trusted_wall_ms()? >= id.written_ms + PRINCIPAL_RECORD_TIME_BUCKET_MS;
-        let record = self.load_global_record(token.record_key).await?;
+        let record = self.coordinator.load_global_record(token.record_key).await?;
         let was_stored = record.map_or(may_have_expired, |record| Erasure::is_stored_in(&record, id));
-        let partition = self.policy_and_principal_partition();
-        let vector = self.engine.make_logout_vector_comparable(partition, id.dot().into());
-        let coverage = self.replica_client.coverage(partition, &vector);
+        let partition = self.coordinator.policy_and_principal_partition();
+        let vector = self.engine.maintenance().make_logout_vector_comparable(partition, id.dot().into());
+        let coverage = self.coordinator.replica_client.coverage(partition, &vector);
 
         let mut nodes_by_region = BTreeMap::<_, Vec<_>>::new();
         for (node, progress) in self.load_all_progress().await? {
@@ -61,9 +61,9 @@ impl RequestCoordinator {
     }
 
     /// A rebuilt cluster has the same cluster key, but its bootstrap node has another store.
-    fn derive_token_secret(&self, namespace: &str) -> [u8; 32] {
-        let mut hasher = blake3::Hasher::new_keyed(&self.erasures.token_secret);
-        if let Some(bootstrap_node) = self.router.membership().nodes.get(&ReplicaId(1)) {
+    fn derive_token_secret(self, namespace: &str) -> [u8; 32] {
+        let mut hasher = blake3::Hasher::new_keyed(&self.tracker.token_secret);
+        if let Some(bootstrap_node) = self.coordinator.router.membership().nodes.get(&ReplicaId(1)) {
             hasher.update(bootstrap_node.store_id.as_bytes());
         }
         hasher.update(namespace.as_bytes()).finalize().into()

@@ -13,9 +13,9 @@ use sojourn_model::internal::erasure::redaction::{Redaction, read_listed_entries
 use sojourn_model::internal::erasure::{Erasure, hash_principal, read_list_keys};
 use sojourn_model::session::{Key, Session};
 
+use super::Erasures;
 use super::scan::RecordScan;
-use super::sweep::{SweepKind, WRITE_PAUSE};
-use crate::coordinator::RequestCoordinator;
+use super::scan::{SweepKind, WRITE_PAUSE};
 use crate::coordinator::principals::list::{EntryState, LOGIN_IN_FLIGHT_MS};
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,9 +34,9 @@ impl RedactionTargets {
     }
 }
 
-impl RequestCoordinator {
+impl Erasures<'_> {
     pub(super) async fn redact_lists_and_logouts(
-        &self,
+        self,
         targets: &RedactionTargets,
         kind: SweepKind,
         until_ms: u64,
@@ -48,9 +48,9 @@ impl RequestCoordinator {
             }
             tokio::task::yield_now().await;
         }
-        let mut scan = RecordScan::new(self, self.policy_and_principal_partition());
+        let mut scan = RecordScan::new(self.engine, self.coordinator.policy_and_principal_partition());
         while let Some((key, record)) = scan.next().await? {
-            let record = Session::decode(&record, &self.decode_limits)?;
+            let record = Session::decode(&record, &self.coordinator.decode_limits)?;
             let is_erased = |name| {
                 targets.erasures_by_principal.contains_key(&hash_principal(&record.birth.namespace, name))
             };
@@ -61,15 +61,15 @@ impl RequestCoordinator {
         }
         // The caches keep a record's previous state until its next read.
         for list in targets.erasures_by_list.keys() {
-            self.principals_and_policies.evict_from_caches(*list);
-            self.principals_and_policies.evict_from_caches(logout_record_key(*list));
+            self.coordinator.principals_and_policies.evict_from_caches(*list);
+            self.coordinator.principals_and_policies.evict_from_caches(logout_record_key(*list));
         }
         outcome
     }
 
     /// `list_erasure` is set if the record is a list of an erased principal.
     async fn redact_record(
-        &self,
+        self,
         key: Key,
         record: &Session,
         list_erasure: Option<&Erasure>,
@@ -89,7 +89,8 @@ impl RequestCoordinator {
             }
         }
         if redaction.applies_to(record) {
-            outcome = outcome.and(self.engine.redact(key, &redaction).await.map_err(Failure::from));
+            outcome =
+                outcome.and(self.engine.maintenance().redact(key, &redaction).await.map_err(Failure::from));
             tokio::time::sleep(WRITE_PAUSE).await;
         }
         outcome
@@ -97,13 +98,13 @@ impl RequestCoordinator {
 
     /// An entry does not show whether its login knew of the erasure, so it stays only if its session has survived.
     async fn is_erased_entry(
-        &self,
+        self,
         entry: &SessionListEntry,
         erasure: &Erasure,
         may_arrive_later: bool,
     ) -> Result<bool, Failure> {
         let is_recent = self.engine.trusted_wall_ms()? <= entry.login_ms + LOGIN_IN_FLIGHT_MS;
-        let state = self.check_entry(None, entry, FETCH_TIMEOUT).await?;
+        let state = self.coordinator.principals().check_entry(None, entry, FETCH_TIMEOUT).await?;
         if state.is_gone() || entry.login_ms + self.clock_spread_ms() < erasure.at_ms {
             return Ok(true);
         }

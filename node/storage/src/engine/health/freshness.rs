@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::Engine;
+use super::HealthMonitor;
 
 /// The time until which this node's data counts as fresh enough to serve requests. Replication sets this
 /// deadline.
-pub(super) struct CaughtUpStatusExpiry {
+pub(in crate::engine) struct CaughtUpStatusExpiry {
     /// The deadline on the monotonic clock, in microseconds. It is atomic so that every request can check it
     /// without a lock.
     deadline_micros: AtomicU64,
@@ -22,7 +22,7 @@ impl Default for CaughtUpStatusExpiry {
     }
 }
 
-impl Engine {
+impl HealthMonitor {
     /// Sets the time until which this node counts as caught up with its peers, and may serve requests.
     /// `until` is a reading of the monotonic clock.
     pub fn allow_serving_until(&self, until: Duration) {

@@ -7,7 +7,7 @@ use sojourn_model::directory::period::PRINCIPAL_RECORD_TIME_BUCKET_MS;
 use sojourn_model::session::{Key, Session, SessionIdSecretHash, SessionLimits};
 use sojourn_storage::engine::CommittedWrite;
 
-use crate::coordinator::{Deadline, RequestCoordinator, RequestedSession, ResolvedWriteOptions};
+use super::{Deadline, RequestCoordinator, RequestedSession, ResolvedWriteOptions};
 
 /// Returns the limits for writing a logout. They leave room in a record that data format 7 has filled.
 pub(super) fn logout_limits() -> SessionLimits {
@@ -34,10 +34,7 @@ impl RequestCoordinator {
     }
 
     /// Returns a record's full state, from which a write can be computed.
-    pub(in crate::coordinator) async fn load_global_record(
-        &self,
-        key: Key,
-    ) -> Result<Option<Session>, Failure> {
+    pub(super) async fn load_global_record(&self, key: Key) -> Result<Option<Session>, Failure> {
         let record = self.principals_and_policies.load_record(key).await?;
         Ok(record.map(|record| Session::decode(&record.state, &self.decode_limits)).transpose()?)
     }
@@ -52,7 +49,7 @@ impl RequestCoordinator {
     }
 
     /// Writes to one period's record, which is given by its key and its expiry time.
-    pub(in crate::coordinator) async fn upsert_expiring_record(
+    pub(super) async fn upsert_expiring_record(
         &self,
         namespace: &str,
         (key, expires_at_ms): (Key, u64),
@@ -72,7 +69,7 @@ impl RequestCoordinator {
     }
 
     /// Writes to a record that does not expire, and that has `limits` instead of those of its namespace.
-    pub(in crate::coordinator) async fn upsert_permanent_record(
+    pub(super) async fn upsert_permanent_record(
         &self,
         namespace: &str,
         key: Key,
@@ -88,7 +85,7 @@ impl RequestCoordinator {
     }
 
     /// Updates a user record or a namespace policy, or creates it if it does not exist.
-    pub(in crate::coordinator) async fn upsert_principal_or_policy(
+    pub(super) async fn upsert_principal_or_policy(
         &self,
         key: Key,
         create: Create,
@@ -127,3 +124,6 @@ impl RequestCoordinator {
         self.write_without_validity_check(target, update(), resolved_options(), deadline).await
     }
 }
+
+/// The namespace of the cluster's own records, such as format flags and access rules.
+pub(crate) const INTERNAL_NAMESPACE: &str = "sojourn";

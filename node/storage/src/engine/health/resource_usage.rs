@@ -1,11 +1,11 @@
 //! Measures how close the disk and the memory are to being exhausted.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::Engine;
-use super::shared::EngineShared;
+use super::HealthMonitor;
+use crate::engine::shared::EngineShared;
 use crate::store::space::percent;
 
 const MEASUREMENT_INTERVAL: Duration = Duration::from_millis(500);
@@ -18,25 +18,14 @@ const EARLY_CHECKPOINT_PERCENT: u32 = 70;
 /// They, or the log entries since the last early checkpoint, may then take the disk's size divided by this value.
 const DIRTY_SPACE_DIVISOR: u64 = 50;
 
-#[derive(Default)]
-pub(super) struct ResourceUsage {
-    disk_percent: AtomicU32,
-    record_count: AtomicU64,
-    /// 0 means no limit.
-    index_bytes_max: AtomicU64,
-    is_memory_exhausted: AtomicBool,
-}
-
-impl Engine {
-    /// Unstable. Returns how full the disk will be after the next checkpoint.
-    #[doc(hidden)]
+impl HealthMonitor {
+    /// Returns how full the disk will be after the next checkpoint.
     #[must_use]
     pub fn disk_percent(&self) -> u32 {
         self.shared.resource_usage.disk_percent.load(Ordering::Relaxed)
     }
 
-    /// Unstable. Returns the used share of the memory for indexes.
-    #[doc(hidden)]
+    /// Returns the used share of the memory for indexes.
     #[must_use]
     pub fn memory_percent(&self) -> u32 {
         let usage = &self.shared.resource_usage;
@@ -54,15 +43,14 @@ impl Engine {
         }
     }
 
-    /// Unstable. Sets the memory that [`Self::memory_percent`] refers to, and whether the process has reached its budget.
-    #[doc(hidden)]
+    /// Sets the memory that [`Self::memory_percent`] refers to, and whether the process has reached its budget.
     pub fn set_index_memory(&self, bytes: u64, is_exhausted: bool) {
         self.shared.resource_usage.is_memory_exhausted.store(is_exhausted, Ordering::Relaxed);
         self.shared.resource_usage.index_bytes_max.store(bytes, Ordering::Relaxed);
     }
 }
 
-pub(super) async fn measure_resource_usage(shared: Arc<EngineShared>) {
+pub(in crate::engine) async fn measure_resource_usage(shared: Arc<EngineShared>) {
     let usage = &shared.resource_usage;
     let mut logged_bytes_at_request = 0;
     loop {

@@ -1,7 +1,6 @@
 //! Advances this node through the steps of [`NodeProgress`]. Each round of a step covers all erasures that are ready
 //! for it. The steps run concurrently, because each waits for the other nodes' reports on the previous one.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -11,16 +10,16 @@ use sojourn_model::internal::erasure::progress::{NodeProgress, Watermark};
 use sojourn_model::session::Partition;
 use tokio::time::sleep;
 
-use super::sweep::SweepKind;
-use crate::coordinator::RequestCoordinator;
+use super::Erasures;
+use super::scan::SweepKind;
 
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a node waits for all others before it removes the data that it has so far.
 const PROVISIONAL_SWEEP_DELAY: Duration = Duration::from_secs(10);
 
-impl RequestCoordinator {
-    pub(in crate::coordinator) async fn run_erasure_rounds(self: Arc<Self>) {
+impl Erasures<'_> {
+    pub(in crate::coordinator) async fn run_erasure_rounds(self) {
         while self.notice_stored_erasures().await.inspect_err(log_retry).is_err() {
             sleep(ROUND_PAUSE).await;
         }
@@ -37,37 +36,39 @@ impl RequestCoordinator {
 
     /// Runs `round` while it has work. It takes the known erasures, and returns those that it has finished.
     async fn repeat<Round: Future<Output = Result<Watermark, Failure>>>(
-        &self,
+        self,
         round: impl Fn(Watermark) -> Round,
     ) {
         let mut finished = Watermark::default();
         loop {
-            let known = self.erasures.wait_for_work(&finished).await;
-            self.wait_until_serving().await;
+            let known = self.tracker.wait_for_work(&finished).await;
+            self.coordinator.endings().wait_until_serving().await;
             finished = round(known).await.inspect_err(log_retry).unwrap_or_default();
             sleep(ROUND_PAUSE).await;
         }
     }
 
-    async fn announce_erasures(&self, known: Watermark) -> Result<Watermark, Failure> {
+    async fn announce_erasures(self, known: Watermark) -> Result<Watermark, Failure> {
         self.report_progress(|progress| progress.noticed.merge(&known)).await?;
         Ok(known)
     }
 
-    async fn enforce_erasures(&self, known: Watermark) -> Result<Watermark, Failure> {
+    async fn enforce_erasures(self, known: Watermark) -> Result<Watermark, Failure> {
         self.wait_for_writes_of_all_nodes().await;
         // A login in flight may have read the logouts before the erasure arrived.
-        let timed_out_at =
-            self.env.clock.monotonic() + Duration::from_millis(self.config.call_timeout_max_ms);
-        while self.in_flight_request_count() > 0 && self.env.clock.monotonic() < timed_out_at {
+        let timed_out_at = self.coordinator.env.clock.monotonic()
+            + Duration::from_millis(self.coordinator.config.call_timeout_max_ms);
+        while self.coordinator.in_flight_request_count() > 0
+            && self.coordinator.env.clock.monotonic() < timed_out_at
+        {
             sleep(POLL_INTERVAL).await;
         }
         self.report_progress(|progress| progress.enforced.merge(&known)).await?;
         Ok(known)
     }
 
-    async fn sweep_provisionally(&self, known: Watermark) -> Result<Watermark, Failure> {
-        let started_at = self.env.clock.monotonic();
+    async fn sweep_provisionally(self, known: Watermark) -> Result<Watermark, Failure> {
+        let started_at = self.coordinator.env.clock.monotonic();
         sleep(PROVISIONAL_SWEEP_DELAY).await;
         let erased = self.load_own_progress().await?.erased;
         let noticed = self.finished_by_all_nodes(|progress| &progress.noticed).await?;
@@ -75,12 +76,12 @@ impl RequestCoordinator {
         if is_final_sweep_near || erased.covers_all(&known) {
             return Ok(erased);
         }
-        let _exclusive = self.erasures.sweep_lock.lock().await;
+        let _exclusive = self.tracker.sweep_lock.lock().await;
         self.sweep_erased_data(SweepKind::Provisional, self.engine.trusted_wall_ms()?).await?;
         Ok(known)
     }
 
-    async fn sweep_finally(&self) -> Result<Watermark, Failure> {
+    async fn sweep_finally(self) -> Result<Watermark, Failure> {
         let enforced = self.finished_by_all_nodes(|progress| &progress.enforced).await?;
         let erased = self.load_own_progress().await?.erased;
         if erased.covers_all(&enforced) {
@@ -90,16 +91,16 @@ impl RequestCoordinator {
         let enforced_ms = self.engine.trusted_wall_ms()?;
         loop {
             let layout_version = self.wait_for_writes_of_all_nodes().await;
-            let _exclusive = self.erasures.sweep_lock.lock().await;
-            let started_at = self.env.clock.monotonic();
+            let _exclusive = self.tracker.sweep_lock.lock().await;
+            let started_at = self.coordinator.env.clock.monotonic();
             let swept = self.sweep_erased_data(SweepKind::Final, enforced_ms).await.inspect_err(log_retry);
-            let is_complete =
-                swept.is_ok() && self.router.membership().layout.newest_version() == layout_version;
+            let is_complete = swept.is_ok()
+                && self.coordinator.router.membership().layout.newest_version() == layout_version;
             if is_complete {
                 self.report_progress(|progress| progress.erased.merge(&enforced)).await?;
             }
             // A steady stream of erasures must not keep the node scanning all the time.
-            sleep(self.env.clock.monotonic().saturating_sub(started_at)).await;
+            sleep(self.coordinator.env.clock.monotonic().saturating_sub(started_at)).await;
             if is_complete {
                 return Ok(enforced);
             }
@@ -108,7 +109,7 @@ impl RequestCoordinator {
     }
 
     /// Until its sweep, another node can still copy erased data into this node's log, for example by pruning a list.
-    async fn schedule_purges(&self) -> Result<Watermark, Failure> {
+    async fn schedule_purges(self) -> Result<Watermark, Failure> {
         let erased = self.finished_by_all_nodes(|progress| &progress.erased).await?;
         let erased = self.settle_erasures(&erased).await?;
         if !self.load_own_progress().await?.scheduled_purges().covers_all(&erased) {
@@ -119,13 +120,14 @@ impl RequestCoordinator {
         Ok(erased)
     }
 
-    async fn finish_purges(&self) -> Result<Watermark, Failure> {
-        self.report_progress(|progress| progress.finish_purges(self.engine.purged_until_ms())).await?;
+    async fn finish_purges(self) -> Result<Watermark, Failure> {
+        self.report_progress(|progress| progress.finish_purges(self.engine.maintenance().purged_until_ms()))
+            .await?;
         Ok(self.load_own_progress().await?.purged)
     }
 
     async fn finished_by_all_nodes(
-        &self,
+        self,
         step: fn(&NodeProgress) -> &Watermark,
     ) -> Result<Watermark, Failure> {
         let all = self.load_all_progress().await?;
@@ -133,10 +135,10 @@ impl RequestCoordinator {
     }
 
     /// Returns the version of the layout in which this node has caught up.
-    async fn wait_for_writes_of_all_nodes(&self) -> u64 {
-        let started_at = self.env.clock.monotonic();
+    async fn wait_for_writes_of_all_nodes(self) -> u64 {
+        let started_at = self.coordinator.env.clock.monotonic();
         loop {
-            let layout_version = self.router.membership().layout.version;
+            let layout_version = self.coordinator.router.membership().layout.version;
             if self.has_writes_of_all_nodes(started_at) {
                 return layout_version;
             }
@@ -146,16 +148,16 @@ impl RequestCoordinator {
 
     /// Returns whether this node has every write that the replicas of its partitions had at the monotonic time `as_of`,
     /// and has handed over all other partitions.
-    fn has_writes_of_all_nodes(&self, as_of: Duration) -> bool {
+    fn has_writes_of_all_nodes(self, as_of: Duration) -> bool {
         let is_settled = |partition| {
-            if self.router.serves_partition(partition) {
-                self.replica_client.fresh_as_of(partition).values().all(|at| *at >= Some(as_of))
+            if self.coordinator.router.serves_partition(partition) {
+                self.coordinator.replica_client.fresh_as_of(partition).values().all(|at| *at >= Some(as_of))
             } else {
-                !self.engine.has_partition_data(partition)
+                !self.engine.maintenance().has_partition_data(partition)
             }
         };
-        let mut partitions = (0..=self.policy_and_principal_partition().0).rev().map(Partition);
-        self.router.membership().layout.next.is_none() && partitions.all(is_settled)
+        let mut partitions = (0..=self.coordinator.policy_and_principal_partition().0).rev().map(Partition);
+        self.coordinator.router.membership().layout.next.is_none() && partitions.all(is_settled)
     }
 }
 

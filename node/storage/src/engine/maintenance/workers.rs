@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use sojourn_model::session::Partition;
 
-use super::Engine;
-use super::checkpoint::CheckpointPacing;
-use super::cleanup::release;
-use super::cleanup::schedule::ExpiredRecordSweepSchedule;
-use super::error::EngineError;
-use super::resource_usage::measure_resource_usage;
-use super::shared::EngineShared;
-use super::write::ttl_refresh::release_lazy_writes_when_due;
+use super::Maintenance;
+use crate::engine::checkpoint::CheckpointPacing;
+use crate::engine::cleanup::release;
+use crate::engine::cleanup::schedule::ExpiredRecordSweepSchedule;
+use crate::engine::error::EngineError;
+use crate::engine::health::resource_usage::measure_resource_usage;
+use crate::engine::shared::EngineShared;
+use crate::engine::write::ttl_refresh::release_lazy_writes_when_due;
 
 /// How often to check for deferred writes that can now be applied, in milliseconds. A replicated write is
 /// deferred while its timestamp is too far ahead of the wall clock.
@@ -24,7 +24,7 @@ const DEFERRED_WRITE_POLL_INTERVAL_MS: u64 = 50;
 const POLLS_PER_DISTANT_WRITE_DROP: u64 = 100;
 const HURRIED_SWEEP_INTERVAL_MS: u64 = 30_000;
 
-impl Engine {
+impl Maintenance {
     /// Starts the background workers. Call this once, on the runtime that should run them.
     pub fn start_workers(&self) {
         let shared = &self.shared;
@@ -53,8 +53,7 @@ impl Engine {
         }
     }
 
-    /// Unstable. Sets whether to sweep more often, because some region is short of space.
-    #[doc(hidden)]
+    /// Sets whether to sweep more often, because some region is short of space.
     pub fn hurry_sweeps(&self, is_hurried: bool) {
         self.shared.are_sweeps_hurried.store(is_hurried, Ordering::Relaxed);
     }
@@ -68,12 +67,11 @@ impl Engine {
         self.shared.run_checkpoint().await
     }
 
-    /// Unstable. Syncs every write that was accepted before a disk failure. No other node may have them, so a node must
+    /// Syncs every write that was accepted before a disk failure. No other node may have them, so a node must
     /// not restart itself until this succeeds.
     ///
     /// # Errors
     /// The disk has not recovered yet.
-    #[doc(hidden)]
     pub async fn save_log(&self) -> Result<(), EngineError> {
         self.shared.save_log().await
     }
@@ -98,7 +96,7 @@ impl Engine {
 
 impl EngineShared {
     /// Returns by how much this node shortens a period, up to an eighth, so that replicas do not work in step.
-    pub(super) fn stagger_ms(&self, period_ms: u64) -> u64 {
+    pub(in crate::engine) fn stagger_ms(&self, period_ms: u64) -> u64 {
         period_ms / 64 * u64::from(self.local_origin().replica.0 % 8)
     }
 
@@ -106,7 +104,11 @@ impl EngineShared {
         self.run_store_operation(|shared| shared.log.save(&*shared.store)).await
     }
 
-    pub(super) fn spawn_worker(&self, name: &'static str, worker: impl Future<Output = ()> + Send + 'static) {
+    pub(in crate::engine) fn spawn_worker(
+        &self,
+        name: &'static str,
+        worker: impl Future<Output = ()> + Send + 'static,
+    ) {
         let stop = self.stop_token.clone();
         self.env.spawn.spawn(
             name,

@@ -9,8 +9,9 @@ use sojourn_model::internal::erasure::progress::{ErasureId, NodeProgress, Waterm
 use sojourn_model::session::{Key, ReplicaId, Session, SessionLimits};
 use tokio::sync::{Mutex, watch};
 
+use super::Erasures;
 use super::scan::RecordScan;
-use crate::coordinator::{Deadline, RequestCoordinator, ResolvedWriteOptions};
+use crate::coordinator::{Deadline, ResolvedWriteOptions};
 use crate::service::INTERNAL_NAMESPACE;
 
 /// The keys of the progress records share this many bytes. A replica ID follows.
@@ -81,41 +82,44 @@ pub(super) fn tracked_erasures(record: &Session) -> impl Iterator<Item = Erasure
     Erasure::read_all(record).map(|(id, _)| id).filter(|id| !id.dot().origin.is_from_another_cluster())
 }
 
-impl RequestCoordinator {
-    pub(crate) fn is_erasure_progress_record(&self, key: Key) -> bool {
-        self.erasures.is_progress_key(key)
+impl Erasures<'_> {
+    pub(crate) fn is_erasure_progress_record(self, key: Key) -> bool {
+        self.tracker.is_progress_key(key)
     }
 
     /// Must precede the write of an erasure, so that a restarted node searches for it.
-    pub(super) async fn enable_erasures(&self, deadline: Deadline) -> Result<(), Failure> {
+    pub(super) async fn enable_erasures(self, deadline: Deadline) -> Result<(), Failure> {
         if !self.has_had_erasures().await? {
-            self.set_cluster_wide_flag(self.erasures.flag_key(), INTERNAL_NAMESPACE, deadline).await?;
+            self.coordinator
+                .set_cluster_wide_flag(self.tracker.flag_key(), INTERNAL_NAMESPACE, deadline)
+                .await?;
         }
         Ok(())
     }
 
-    pub(super) async fn has_had_erasures(&self) -> Result<bool, Failure> {
-        Ok(self.load_global_record(self.erasures.flag_key()).await?.is_some())
+    pub(super) async fn has_had_erasures(self) -> Result<bool, Failure> {
+        Ok(self.coordinator.load_global_record(self.tracker.flag_key()).await?.is_some())
     }
 
-    pub(super) async fn notice_stored_erasures(&self) -> Result<(), Failure> {
+    pub(super) async fn notice_stored_erasures(self) -> Result<(), Failure> {
         if self.has_had_erasures().await? {
-            let mut scan = RecordScan::new(self, self.policy_and_principal_partition());
+            let mut scan = RecordScan::new(self.engine, self.coordinator.policy_and_principal_partition());
             while let Some((key, record)) = scan.next().await? {
-                self.erasures.notice(key, &Session::decode(&record, &self.decode_limits)?);
+                self.tracker.notice(key, &Session::decode(&record, &self.coordinator.decode_limits)?);
             }
         }
         Ok(())
     }
 
-    pub(super) async fn load_own_progress(&self) -> Result<NodeProgress, Failure> {
-        self.load_progress(self.router.local_replica()).await
+    pub(super) async fn load_own_progress(self) -> Result<NodeProgress, Failure> {
+        self.load_progress(self.coordinator.router.local_replica()).await
     }
 
     /// Returns the progress of every node that may have data. A drained node counts until it is removed.
-    pub(super) async fn load_all_progress(&self) -> Result<Vec<(Node, NodeProgress)>, Failure> {
-        let membership = self.router.membership();
-        let regions = membership.layout.replicas_for_writes(self.policy_and_principal_partition());
+    pub(super) async fn load_all_progress(self) -> Result<Vec<(Node, NodeProgress)>, Failure> {
+        let membership = self.coordinator.router.membership();
+        let regions =
+            membership.layout.replicas_for_writes(self.coordinator.policy_and_principal_partition());
         let mut all = Vec::new();
         for node in membership.nodes.values() {
             let is_replica =
@@ -127,16 +131,13 @@ impl RequestCoordinator {
         Ok(all)
     }
 
-    async fn load_progress(&self, replica: ReplicaId) -> Result<NodeProgress, Failure> {
-        let record = self.load_global_record(self.erasures.progress_key(replica)).await?;
+    async fn load_progress(self, replica: ReplicaId) -> Result<NodeProgress, Failure> {
+        let record = self.coordinator.load_global_record(self.tracker.progress_key(replica)).await?;
         Ok(record.as_ref().map(NodeProgress::from_record).unwrap_or_default())
     }
 
-    pub(super) async fn report_progress(
-        &self,
-        update: impl FnOnce(&mut NodeProgress),
-    ) -> Result<(), Failure> {
-        let _exclusive = self.erasures.progress_lock.lock().await;
+    pub(super) async fn report_progress(self, update: impl FnOnce(&mut NodeProgress)) -> Result<(), Failure> {
+        let _exclusive = self.tracker.progress_lock.lock().await;
         let reported = self.load_own_progress().await?;
         let mut progress = reported.clone();
         update(&mut progress);
@@ -145,12 +146,18 @@ impl RequestCoordinator {
         }
         // Other nodes keep the report even if this one crashes, so the reported work must be on disk first.
         self.engine.wait_until_log_synced().await?;
-        self.wall_clock_ms_if_node_ready()?;
+        self.coordinator.wall_clock_ms_if_node_ready()?;
         let permanent = NamespacePolicy::default()
             .to_create_command(INTERNAL_NAMESPACE.into(), &SessionLimits::for_policies_and_principals());
         let create = Create { changes: progress.to_changes(), ..permanent };
-        let key = self.erasures.progress_key(self.router.local_replica());
-        self.upsert_principal_or_policy(key, create, ResolvedWriteOptions::default(), self.default_deadline())
+        let key = self.tracker.progress_key(self.coordinator.router.local_replica());
+        self.coordinator
+            .upsert_principal_or_policy(
+                key,
+                create,
+                ResolvedWriteOptions::default(),
+                self.coordinator.default_deadline(),
+            )
             .await
             .map(drop)
     }

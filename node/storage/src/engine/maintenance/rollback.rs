@@ -4,8 +4,8 @@
 use sojourn_model::internal::is_older_than_retention;
 use tokio::sync::watch;
 
-use super::rebuild::{DataLoss, request_rebuild_of_snapshot};
-use crate::engine::Engine;
+use super::Maintenance;
+use crate::engine::checkpoint::data_loss::{DataLoss, request_rebuild_of_snapshot};
 use crate::engine::error::EngineError;
 use crate::store::keys::{DiskRollbackMarker, Incarnation, MetaKey, StoreKey, StoreMetadataValue};
 use crate::store::{Batch, Store, StoreError, Tree};
@@ -52,7 +52,7 @@ pub(in crate::engine) struct DiskRollbackDetector {
 }
 
 impl DiskRollbackDetector {
-    pub(super) fn new(
+    pub(in crate::engine) fn new(
         disk_high_water_mark_at_startup: DiskHighWaterMark,
         last_used_ms: u64,
         now_ms: u64,
@@ -77,7 +77,9 @@ const OUTDATED_SNAPSHOT_MESSAGE: &str = "it was restored from a snapshot that is
 ///
 /// A node detects a restore by comparing its disk with what its peers remember. This works only once, because
 /// the peers then remember the restored state. The flag preserves the result if the node has to restart.
-pub(super) fn take_rollback_marker(store: &dyn Store) -> Result<Option<RollbackAction>, StoreError> {
+pub(in crate::engine) fn take_rollback_marker(
+    store: &dyn Store,
+) -> Result<Option<RollbackAction>, StoreError> {
     let Some(DiskRollbackMarker { is_snapshot_too_old_to_use }) = DiskRollbackMarker::get(store)? else {
         return Ok(None);
     };
@@ -94,7 +96,7 @@ fn outdated_snapshot_error() -> StoreError {
     StoreError::Unusable { detail: OUTDATED_SNAPSHOT_MESSAGE.into() }
 }
 
-impl Engine {
+impl Maintenance {
     /// Returns the current incarnation (restart counter) and how far the log is synced. Peers remember these
     /// values, so that a later restore of this disk from an old snapshot can be detected.
     #[must_use]

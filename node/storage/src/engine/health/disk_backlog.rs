@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::engine::Engine;
+use super::HealthMonitor;
 
 /// The number of waiting reads and stalled writes at which the disk counts as behind. It is enough to keep the
 /// disk busy, and a longer queue would only add latency.
@@ -29,7 +29,7 @@ impl Drop for DiskBacklogGuard<'_> {
     }
 }
 
-impl Engine {
+impl HealthMonitor {
     /// Returns whether so many operations are waiting for the disk that new requests should be held back.
     #[must_use]
     pub fn has_disk_backlog(&self) -> bool {

@@ -2,18 +2,18 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::Engine;
+use super::HealthMonitor;
 
 /// Event counters, which start at zero when the engine is opened.
 #[derive(Default)]
-pub(super) struct EngineMetricCounters {
-    pub(super) rejected_entries: AtomicU64,
-    pub(super) corrupt_records: AtomicU64,
-    pub(super) disk_reads: AtomicU64,
-    pub(super) log_read_bytes: AtomicU64,
-    pub(super) throttled_writes: AtomicU64,
-    pub(super) idle_timed_out_sessions: AtomicU64,
-    pub(super) expired_sessions: AtomicU64,
+pub(in crate::engine) struct EngineMetricCounters {
+    pub(in crate::engine) rejected_entries: AtomicU64,
+    pub(in crate::engine) corrupt_records: AtomicU64,
+    pub(in crate::engine) disk_reads: AtomicU64,
+    pub(in crate::engine) log_read_bytes: AtomicU64,
+    pub(in crate::engine) throttled_writes: AtomicU64,
+    pub(in crate::engine) idle_timed_out_sessions: AtomicU64,
+    pub(in crate::engine) expired_sessions: AtomicU64,
 }
 
 /// A snapshot of the engine's metrics.
@@ -51,9 +51,8 @@ pub struct EngineStats {
     pub expired_sessions: u64,
 }
 
-impl Engine {
-    /// Unstable. Returns the size of the log entries that were read from disk for peers and consumers since startup.
-    #[doc(hidden)]
+impl HealthMonitor {
+    /// Returns the size of the log entries that were read from disk for peers and consumers since startup.
     #[must_use]
     pub fn log_read_bytes(&self) -> u64 {
         self.shared.event_counters.log_read_bytes.load(Ordering::Relaxed)

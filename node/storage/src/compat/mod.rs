@@ -2,6 +2,8 @@
 
 #![allow(deprecated, reason = "deprecated items refer to each other")]
 
+mod delegates;
+
 pub(crate) mod engine {
     use std::sync::Arc;
     use std::time::Duration;
