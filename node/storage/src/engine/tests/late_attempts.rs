@@ -1,5 +1,6 @@
 //! Tests the first attempts of retried writes at a node that has paused.
 
+use futures::FutureExt;
 use sojourn_model::session::ReplicaId;
 
 use super::redis_keys::Region;
@@ -15,6 +16,21 @@ async fn keyed_write_changes_nothing_once_its_claim_has_expired() {
         let save = || node.engine.try_execute(key(1), &set_attribute("cart", "full"), &options);
         let committed = Engine::run_under_claim(Duration::from_millis(START_MS + claim_ms), save);
         assert_eq!(committed.is_some(), is_applied);
+        assert_eq!(read_attribute(&node.engine, 1, "cart").await.is_some(), is_applied);
+    }
+}
+
+#[tokio::test]
+async fn keyed_write_waits_for_the_renewal_of_its_expired_claim() {
+    let node = Region::new(1);
+    run_command(&node.engine, 1, create_command()).await.unwrap();
+    node.at(300);
+    let options = ExecuteOptions { idempotency_key: Some("save".into()), ..ExecuteOptions::default() };
+    let mut save = Box::pin(node.engine.execute(key(1), set_attribute("cart", "full"), &options));
+    for (claim_ms, is_applied) in [(300, false), (300, false), (301, true)] {
+        let expires_at = Duration::from_millis(START_MS + claim_ms);
+        let outcome = Engine::run_under_claim(expires_at, || save.as_mut().now_or_never());
+        assert_eq!(outcome.map(|committed| committed.is_ok()), is_applied.then_some(true));
         assert_eq!(read_attribute(&node.engine, 1, "cart").await.is_some(), is_applied);
     }
 }

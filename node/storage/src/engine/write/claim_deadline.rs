@@ -11,7 +11,7 @@ tokio::task_local! {
 }
 
 impl Engine {
-    /// Unstable. Runs `work`, whose writes with an idempotency key fail from the monotonic time `expires_at`.
+    /// Unstable. Runs `work`, which cannot commit a write with an idempotency key from the monotonic time `expires_at`.
     #[doc(hidden)]
     pub fn run_under_claim<T>(expires_at: Duration, work: impl FnOnce() -> T) -> T {
         CLAIM_EXPIRES_AT.sync_scope(expires_at, work)

@@ -114,9 +114,15 @@ impl Engine {
         shared.wait_until_may_write(key, &command).await?;
         let mut loaded = None;
         let (committed, block) = loop {
-            match shared.with_partition_lock(cell, |state| {
+            let attempt = shared.with_partition_lock(cell, |state| {
                 shared.try_commit_command(state, key, &command, options, loaded.as_ref())
-            })? {
+            });
+            if attempt.is_err() && shared.check_claim(options).is_err() {
+                // Nothing has changed. The claim's holder renews it, or drops this future, before it polls again.
+                tokio::task::yield_now().await;
+                continue;
+            }
+            match attempt? {
                 CommitAttemptOutcome::Executed(committed, block) => break (committed, block),
                 CommitAttemptOutcome::CacheMiss { evictions_before_disk_read } => {
                     loaded = Some(shared.load_record(key, evictions_before_disk_read).await?)
