@@ -335,9 +335,18 @@ impl Replication {
     }
 
     /// Returns the handover progress of the partitions that are no longer assigned to this node.
+    ///
+    /// Replication applies a new layout one task after the membership reports it. Until then, it cannot know what has to
+    /// be handed over, so at least one partition counts as unconfirmed.
     #[must_use]
     pub fn handover_progress(&self) -> HandoverProgress {
-        self.context.state.lock().core.handover_progress(&*self.context.local_replica)
+        let layout_version = self.context.membership.borrow().layout.version;
+        let core = &self.context.state.lock().core;
+        let mut progress = core.handover_progress(&*self.context.local_replica);
+        if core.topology().layout().version < layout_version {
+            progress.unconfirmed = progress.unconfirmed.max(1);
+        }
+        progress
     }
 
     /// Returns the number of partitions that rebalancing requires this node to sync, and how many of them are

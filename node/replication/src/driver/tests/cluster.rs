@@ -49,7 +49,7 @@ pub(super) struct TestNode<R = InMemoryReplica> {
     /// Whether the node's server drops everything that it would send.
     pub(super) is_muted: Arc<AtomicBool>,
     server_shutdown: CancellationToken,
-    _membership_sender: watch::Sender<Arc<Membership>>,
+    pub(super) membership_sender: watch::Sender<Arc<Membership>>,
 }
 
 impl<R> TestNode<R> {
@@ -205,7 +205,7 @@ fn start_node<R: Replica>(
         has_forgotten_a_connection,
         is_muted,
         server_shutdown,
-        _membership_sender: sender,
+        membership_sender: sender,
     }
 }
 

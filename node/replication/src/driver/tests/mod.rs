@@ -8,6 +8,7 @@ mod memory;
 mod old_releases;
 mod overload;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -45,6 +46,16 @@ async fn writes_reach_every_node_and_are_confirmed() {
     let is_caught_up =
         || local_node.replication.peer_states().iter().all(|peer| peer.connected && peer.lag_entries == 0);
     eventually("no replication is in flight", is_caught_up).await;
+}
+
+#[tokio::test]
+async fn handover_is_unconfirmed_until_replication_has_the_reported_layout() {
+    let cluster = Cluster::start(&["eu", "eu"]).await;
+    let node = &cluster.nodes[0];
+    node.membership_sender
+        .send_modify(|membership| Arc::make_mut(&mut Arc::make_mut(membership).layout).version += 1);
+    assert_eq!(node.replication.handover_progress().unconfirmed, 1);
+    eventually("the layout is applied", || node.replication.handover_progress().unconfirmed == 0).await;
 }
 
 #[tokio::test]
