@@ -63,7 +63,13 @@ impl Suspicion {
         }
     }
 
-    fn observe(&mut self, symptom: Option<NodeFault>) {
+    fn observe(&mut self, symptom: Option<NodeFault>, is_observer_busy: bool) {
+        // Starved nodes are late in turn, and each would eventually add up enough for an eviction. A busy observer
+        // therefore reports only a delay that lasts. Short disconnections still add up.
+        let was_delayed = self.symptom.is_some_and(|it| it != NodeFault::Disconnected);
+        if is_observer_busy && was_delayed && symptom.is_none() {
+            self.symptom_time = Duration::ZERO;
+        }
         self.symptom = symptom;
         self.last_symptom = match (symptom, self.last_symptom) {
             (Some(symptom), _) => symptom,
@@ -142,10 +148,11 @@ impl InSyncMachine {
             .map(|(id, neighbor)| self.symptom(*id, neighbor, usual_delay, surroundings))
             .collect();
         for (neighbor, symptom) in self.neighbors.values_mut().zip(symptoms) {
-            neighbor.suspicion.observe(symptom);
+            neighbor.suspicion.observe(symptom, surroundings.is_busy());
         }
         let is_behind = !self.is_started || !surroundings.is_caught_up();
-        self.own_suspicion.observe(self.fault_to_admit().or(is_behind.then_some(NodeFault::OutOfSync)));
+        self.own_suspicion
+            .observe(self.fault_to_admit().or(is_behind.then_some(NodeFault::OutOfSync)), false);
         if self.now < self.leased_until()
             && self.other_members().all(|(id, _)| !surroundings.is_lagging(id, true))
         {

@@ -257,6 +257,33 @@ fn uniformly_slow_region_evicts_nobody() {
     }
 }
 
+fn busy_region(size: u16) -> Region {
+    let mut region = Region::new(size, false);
+    region.ids().for_each(|id| region.node_mut(id).replica.is_busy = true);
+    region
+}
+
+#[test]
+fn busy_nodes_that_are_late_in_turn_evict_nobody() {
+    for size in [3, 5] {
+        let mut region = busy_region(size);
+        for late in [1, 2].into_iter().cycle().take(40) {
+            run_with_delays(&mut region, 600, |from, _| if from == late { 600 } else { 0 });
+            run(&mut region, 50);
+        }
+        assert!(region.nodes.iter().all(|node| node.machine.status().evictions_total == 0), "{size} nodes");
+    }
+}
+
+#[test]
+fn busy_region_evicts_a_node_that_stays_slow() {
+    for ms in [500, 60_000] {
+        let mut region = busy_region(3);
+        run_with_delays(&mut region, 1_600, |from, _| u64::from(from == 1) * ms);
+        assert_eq!(region.readers(), [2, 3], "{ms} ms");
+    }
+}
+
 #[test]
 fn flapping_node_stays_out() {
     let mut region = Region::new(3, false);

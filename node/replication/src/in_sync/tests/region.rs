@@ -27,9 +27,14 @@ pub(super) struct Replica {
     /// The neighbor whose writes this replica acknowledges without applying them.
     pub(super) defers: Option<u16>,
     pub(super) cannot_dial: BTreeSet<u16>,
+    pub(super) is_busy: bool,
 }
 
 impl Surroundings for Replica {
+    fn is_busy(&self) -> bool {
+        self.is_busy
+    }
+
     fn writes_for(&self, _: ReplicaId) -> PartitionVectors {
         [(PARTITION, self.applied.clone())].into()
     }
