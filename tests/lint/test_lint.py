@@ -8,7 +8,7 @@ import pytest
 from tests.support import ROOT, tools
 from tests.support.processes import run
 
-SCRIPT_DIRECTORIES = (".ci", "deploy", "tests")
+SCRIPT_DIRECTORIES = (".ci", "deploy", "docs/site", "tests")
 
 
 def files(suffix, *directories, interpreter=None):
