@@ -163,16 +163,25 @@ async fn hashes_created_on_both_sides_of_the_horizon_merge() {
     }
 }
 
+/// Displaces the record in `eu` with a write from `us` that overtakes the creation of its generation.
+async fn displace_record(eu: &Region, us: &Region) {
+    eu.at(BOUNDARY_MS - 1).set(field("a", ""), DAY_MS).await;
+    us.at(BOUNDARY_MS).set(field("b", ""), DAY_MS).await;
+    us.set(field("c", ""), DAY_MS).await;
+    let overtaking = all_log_entries(&us.engine).await.split_off(1);
+    eu.engine.apply_remote_entries(overtaking).await.unwrap();
+    assert_eq!(eu.fields().await, ["c"]);
+}
+
+fn count_stored_displaced_records(engine: &Engine) -> usize {
+    engine.shared.store.scan(crate::store::Tree::Partitions, &[0xff], &[0xff; 3], 9).unwrap().len()
+}
+
 #[tokio::test(start_paused = true)]
 async fn copy_that_waits_to_be_carried_over_survives_a_restart() {
     for has_checkpoint in [true, false] {
         let [eu, us] = [1, 2].map(Region::new);
-        eu.at(BOUNDARY_MS - 1).set(field("a", ""), DAY_MS).await;
-        us.at(BOUNDARY_MS).set(field("b", ""), DAY_MS).await;
-        us.set(field("c", ""), DAY_MS).await;
-        let overtaking = all_log_entries(&us.engine).await.split_off(1);
-        eu.engine.apply_remote_entries(overtaking).await.unwrap();
-        assert_eq!(eu.fields().await, ["c"]);
+        displace_record(&eu, &us).await;
         let log = &eu.engine.shared.log;
         log.wait_until_synced(log.newest_block_number().unwrap()).await.unwrap();
         if has_checkpoint {
@@ -182,10 +191,19 @@ async fn copy_that_waits_to_be_carried_over_survives_a_restart() {
         eu.receive_log(&us).await;
         assert_eq!(eu.fields().await, ["a", "b", "c"], "checkpoint: {has_checkpoint}");
         eu.engine.persist().await.unwrap();
-        assert_eq!(
-            eu.engine.shared.store.scan(crate::store::Tree::Partitions, &[0xff], &[0xff; 3], 1).unwrap(),
-            []
-        );
+        assert_eq!(count_stored_displaced_records(&eu.engine), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn displaced_record_is_deleted_from_disk_with_its_partition() {
+    let [eu, us] = [1, 2].map(Region::new);
+    displace_record(&eu, &us).await;
+    eu.engine.persist().await.unwrap();
+    for (released, remaining) in [(Partition(1), 1), (Partition(0), 0)] {
+        eu.engine.delete_reassigned_partitions(vec![released]);
+        super::release::wait_for_cleanup(&eu.engine).await;
+        assert_eq!(count_stored_displaced_records(&eu.engine), remaining, "{released:?}");
     }
 }
 

@@ -19,7 +19,7 @@ async fn open_with_records(node: &TestNode) -> Arc<Engine> {
     engine
 }
 
-async fn wait_for_cleanup(engine: &Engine) {
+pub(super) async fn wait_for_cleanup(engine: &Engine) {
     while !engine.shared.partitions_pending_cleanup().is_empty() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
