@@ -1,15 +1,20 @@
 //! Tests that an unhealthy node stops being ready on every interface, and that its clients are sent elsewhere.
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::future::poll_fn;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::task::Poll;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use sojourn_node::env::{Environment, Spawn, TokioSpawn};
 use sojourn_node::store::SimDisk;
 use sojourn_proto::cluster::v1::region_service_client::RegionServiceClient;
 use sojourn_proto::cluster::v1::{NodeFault, ServeAloneRequest};
-use tokio_util::sync::CancellationToken;
+use sojourn_proto::feed::v1::WatchRequest;
+use sojourn_proto::feed::v1::feed_service_client::FeedServiceClient;
 use tonic::Code;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
@@ -63,16 +68,45 @@ async fn node_is_ready_only_while_its_certificate_is_valid() {
     node.stop().await;
 }
 
-/// Drops the task that reloads certificates when the token is canceled, as a panic would.
-struct ReloaderKiller(CancellationToken);
+type Task = BoxFuture<'static, ()>;
 
-impl Spawn for ReloaderKiller {
-    fn spawn(&self, name: &'static str, task: BoxFuture<'static, ()>) {
-        let kill = if name == "run.reload" { self.0.clone() } else { CancellationToken::new() };
-        TokioSpawn.spawn(name, kill.run_until_cancelled_owned(task).map(drop).boxed());
+/// A spawner from which a test can take a running task.
+#[derive(Default)]
+struct TaskControl {
+    tasks_by_name: Mutex<HashMap<&'static str, Weak<Mutex<Option<Task>>>>>,
+    /// A starved task that the next disk access drops.
+    kill_at_disk_access: Mutex<Option<Task>>,
+}
+
+impl TaskControl {
+    async fn start_node(cluster: &TestCluster) -> (TestNode, Arc<Self>) {
+        let tasks = Arc::new(Self::default());
+        let env = Environment { spawn: tasks.clone(), ..Environment::real() };
+        (cluster.start_with_env(env, 0, "").await, tasks)
+    }
+
+    /// Stops running the task. It counts as alive until the result is dropped.
+    fn starve(&self, name: &str) -> Task {
+        let slot = self.tasks_by_name.lock()[name].upgrade().unwrap();
+        slot.lock().take().unwrap()
+    }
+
+    /// Drops the task, as a panic would.
+    fn kill(&self, name: &str) {
+        drop(self.starve(name));
+    }
+}
+
+impl Spawn for TaskControl {
+    fn spawn(&self, name: &'static str, task: Task) {
+        let slot = Arc::new(Mutex::new(Some(task)));
+        self.tasks_by_name.lock().insert(name, Arc::downgrade(&slot));
+        let run = poll_fn(move |cx| slot.lock().as_mut().map_or(Poll::Ready(()), |task| task.poll_unpin(cx)));
+        TokioSpawn.spawn(name, run.boxed());
     }
 
     fn blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        *self.kill_at_disk_access.lock() = None;
         TokioSpawn.blocking(work);
     }
 }
@@ -80,11 +114,46 @@ impl Spawn for ReloaderKiller {
 #[tokio::test(flavor = "multi_thread")]
 async fn node_with_a_dead_worker_is_not_ready() {
     let cluster = TestCluster::new(&[("eu", "eu-1")]);
-    let kill = CancellationToken::new();
-    let env = Environment { spawn: Arc::new(ReloaderKiller(kill.clone())), ..Environment::real() };
-    let node = cluster.start_with_env(env, 0, "").await;
-    kill.cancel();
+    let (node, tasks) = TaskControl::start_node(&cluster).await;
+    tasks.kill("run.reload");
     wait_until_not_ready(&node, "\"run.reload\" has stopped").await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn starved_node_reports_a_fault_that_occurs_during_a_status_request() {
+    let cluster = TestCluster::new(&[("eu", "eu-1")]);
+    let (node, tasks) = TaskControl::start_node(&cluster).await;
+    let serving = node.serving.clone().unwrap();
+    wait_until("the probe reports ready", async || serving.is_ready()).await;
+    let starved = ["readiness.monitor", "run.readiness"].map(|name| tasks.starve(name));
+    let reloader = tasks.starve("run.reload");
+    *tasks.kill_at_disk_access.lock() = Some(reloader);
+    assert!(!node.status().await.unwrap().ready, "the status is outdated");
+    assert!(!serving.is_ready(), "the probe lags behind the status");
+    drop(starved);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn feed_stream_ends_if_membership_stops_with_an_unseen_update() {
+    let cluster = TestCluster::new(&[("eu", "eu-1")]);
+    let (node, tasks) = TaskControl::start_node(&cluster).await;
+    // The monitor would report the dead worker, and so end the stream first.
+    let monitor = tasks.starve("readiness.monitor");
+    tasks.kill("membership publisher");
+    // A new stream has seen none of the updates since the node started.
+    let request = WatchRequest { namespace: "shop".into(), ..Default::default() };
+    let mut stream = FeedServiceClient::new(node.channel.clone()).watch(request).await.unwrap().into_inner();
+    wait_until("the stream ends", async || match stream.message().await {
+        Ok(Some(_)) => false,
+        end => {
+            assert_rejected(end, Code::Unavailable, "NOT_READY");
+            true
+        }
+    })
+    .await;
+    drop((stream, monitor));
     node.stop().await;
 }
 

@@ -12,6 +12,7 @@ use sojourn_node::internal::run_node;
 use sojourn_node::run::ProcessContext;
 use sojourn_node::security::{ClusterKey, NodeTls, PeerIdentity, TlsFiles};
 use sojourn_node::store::{EncryptedStore, SledStore, Store};
+use sojourn_node::telemetry::Readiness;
 use sojourn_node::transport::{
     ExpectedPeerIdentity, PeerAddressOverrides, PeerChannels, TlsChannels, TransportLimits,
 };
@@ -43,6 +44,8 @@ pub(crate) struct TestCluster {
 /// A handle to a running node, with a gRPC channel to it.
 pub(crate) struct TestNode {
     pub(crate) channel: Channel,
+    /// The flag that `/readyz` reports, if the node runs in this process.
+    pub(crate) serving: Option<Arc<Readiness>>,
     shutdown_token: CancellationToken,
     task: JoinHandle<()>,
 }
@@ -116,7 +119,8 @@ impl TestCluster {
     /// Connects to a node that runs as a separate process, and waits until it is ready.
     pub(crate) async fn connect_to_process(&self, index: usize) -> TestNode {
         let task = tokio::spawn(std::future::ready(()));
-        let node = TestNode { channel: self.channel(index), shutdown_token: CancellationToken::new(), task };
+        let shutdown_token = CancellationToken::new();
+        let node = TestNode { channel: self.channel(index), serving: None, shutdown_token, task };
         wait_until("ready", || async { node.status().await.is_ok_and(|status| status.ready) }).await;
         node
     }
@@ -154,10 +158,11 @@ impl TestCluster {
                 .unwrap(),
         );
         let stopping = shutdown_token.clone().cancelled_owned();
-        let task = tokio::spawn(async move {
-            run_node(&ProcessContext::default(), config, env, store, stopping).await.unwrap()
-        });
-        let node = TestNode { channel: self.channel(index), shutdown_token, task };
+        let process = ProcessContext::default();
+        let serving = Some(process.serving.clone());
+        let task =
+            tokio::spawn(async move { run_node(&process, config, env, store, stopping).await.unwrap() });
+        let node = TestNode { channel: self.channel(index), serving, shutdown_token, task };
         wait_until("ready", || async { node.status().await.is_ok_and(|status| status.ready) }).await;
         node
     }
