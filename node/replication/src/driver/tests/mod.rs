@@ -13,8 +13,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use sojourn_base::env::Environment;
 use sojourn_model::session::{Dot, Partition, ReplicaId};
+use sojourn_proto::replication::v1::ClaimRequest;
 use sojourn_proto::session::v1::TouchRequest;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
@@ -105,6 +107,22 @@ async fn silent_link_discards_the_cached_connection_and_its_streams() {
     };
     assert!(matches!(result, Err(ForwardError::Broken(_))), "{result:?}");
     assert!(cluster.nodes[from].has_forgotten_a_connection.load(Ordering::Relaxed));
+}
+
+#[tokio::test]
+async fn only_the_first_write_claim_waits_for_a_frozen_peer() {
+    // Nodes of one region also probe each other periodically, which would race with the first claim.
+    let cluster = Cluster::start(&["eu", "us"]).await;
+    cluster.wait_until_linked().await;
+    let replication = &cluster.nodes[0].replication;
+    let peer = ReplicaId(2);
+    let has_no_probe =
+        || replication.context.state.lock().links.get(&peer).is_some_and(|link| link.active_probe.is_none());
+    eventually("the peer has passed its first probe", has_no_probe).await;
+    cluster.nodes[1].is_muted.store(true, Ordering::Relaxed);
+    let claim = || replication.send_write_claim(peer, ClaimRequest::default());
+    assert_eq!(claim().await, None);
+    assert_eq!(claim().now_or_never(), Some(None), "the second claim must finish without waiting");
 }
 
 #[tokio::test]
