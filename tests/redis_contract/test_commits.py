@@ -4,12 +4,14 @@ import json
 import secrets
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from threading import Event
 
 import pytest
 
 from tests.support.cluster import Cluster
 from tests.support.resp import Error
+from tests.support.wan import Wan
 
 # The timeout leaves a busy machine enough time for the large transaction.
 SMALL_LINKS = 'replication.forward_bytes_max = "1MiB"\napi.call_timeout_default_ms = 25000\n'
@@ -116,6 +118,53 @@ def test_transaction_may_reuse_the_place_of_a_session_that_it_overwrites(limited
         assert client(*mset([first, second], value)) == "OK"
         assert client("MSET", first, new_logins(0)[1], third, value) == "OK"
         assert client("MGET", second, third) == [value.encode()] * 2
+
+
+def test_login_that_conflicts_at_another_owner_evicts_nothing(binaries, stack, tmp_path):
+    cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=3, us=1)).start(with_wan=True)
+    cluster.cli("policy", "set", "redis", "--sessions-max", "1", "--consistency", "all")
+    client, remote = (stack.enter_context(cluster.node_in(region).connect()) for region in ("eu", "us"))
+    # Locks do not stop another region's write, which arrives between the check of `WATCH` and the commit.
+    delay = ("EVAL", "for _ = 1, 4000000 do end", 0)
+    rejected_count = 0
+    for _ in range(8):
+        (first, second, watched), value = new_logins(3)
+        assert client.pipeline([("SET", first, value), ("WATCH", watched)]) == ["OK", "OK"]
+        assert client.pipeline([("MULTI",), delay, ("SET", second, value)]) == ["OK", "QUEUED", "QUEUED"]
+        client.send([("EXEC",)])
+        assert remote("SET", watched, "changed") == "OK"
+        is_rejected = client.read() != [None, "OK"]
+        assert [client("EXISTS", key) for key in (first, second)] == ([1, 0] if is_rejected else [0, 1])
+        rejected_count += is_rejected
+    assert rejected_count > 0
+
+
+@pytest.mark.parametrize("key_count", [1, 2], ids=["direct", "staged"])
+def test_logout_waits_until_the_region_has_its_markers(binaries, stack, tmp_path, key_count):
+    """Every node needs the markers that end renamed keys, but only three need a delete."""
+    cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=5))
+    cluster.configure()
+    links = stack.enter_context(closing(Wan()))
+    *others, distant = cluster.nodes
+    for node in cluster.nodes:
+        with node.config.open("a") as config:
+            for peer in others if node is distant else [distant]:
+                config.write(f'node.routes.eu.{peer.name} = "127.0.0.1:{links.route(peer.grpc_port)}"\n')
+        node.start(binaries)
+    for node in cluster.nodes:
+        node.wait_until_ready()
+    client = stack.enter_context(others[0].connect())
+    for _ in range(12):
+        keys, value = new_logins(key_count)
+        cluster.settle()
+        client.text(*mset(keys, value))
+        evictions = others[0].metric("sojourn_in_sync_evictions_total")
+        cluster.settle()
+        records = distant.metric("sojourn_records ")
+        assert client("DEL", *keys) == key_count
+        with links.partitioned():
+            was_evicted = others[0].metric("sojourn_in_sync_evictions_total") > evictions
+            assert was_evicted or distant.metric("sojourn_records ") >= records + key_count
 
 
 def test_script_that_continues_as_a_transaction_is_one_request(binaries, stack, tmp_path):

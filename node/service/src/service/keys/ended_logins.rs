@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use futures::FutureExt;
+use sojourn_base::status::Failure;
 use sojourn_model::session::{AuthState, Key, SessionView};
 
-use super::RedisKeyService;
+use super::{RedisKeyService, UnacknowledgedWrites};
 use crate::coordinator::Deadline;
 
 pub(super) struct EndedLogin {
@@ -24,12 +25,18 @@ impl RedisKeyService {
 
     /// This can need uncached records. If the disk does not return them, it continues without the commit, whose timeout
     /// would otherwise cancel it and fail a logout that has taken effect.
+    ///
+    /// Returns the markers for renamed keys. Pass them to [`Self::wait_for_markers`] before the reply.
     pub(super) async fn record_ended_logins(
         &self,
         namespace: &str,
         logins: Vec<EndedLogin>,
         deadline: Deadline,
-    ) {
+    ) -> UnacknowledgedWrites {
+        let mut markers = UnacknowledgedWrites::default();
+        markers.begin_write(&self.replication.partition_owners_and_leases(self.monotonic_now()));
+        let has_markers =
+            logins.iter().any(|it| it.logged_out_record.is_some() && !it.auth.attributed_user().is_empty());
         let coordinator = self.coordinator.clone();
         let namespace = namespace.to_owned();
         let record = async move {
@@ -46,8 +53,30 @@ impl RedisKeyService {
         let mut record = record.boxed();
         tokio::select! {
             biased;
-            () = &mut record => {}
+            () = &mut record => {
+                if has_markers {
+                    // The markers are in the global partition, like this key.
+                    self.make_reply_wait_for_last_write(self.coordinator.last_backup_key(), &mut markers);
+                }
+            }
             () = self.coordinator.engine.monitor().wait_for_read_stall() => drop(self.stalled_logouts.run(record, None)),
         }
+        markers
+    }
+
+    /// Waits until the region has `markers`, so that a delete cannot outlive its marker if this node fails. A logout must
+    /// succeed during a read stall, so that ends the wait.
+    pub(super) async fn wait_for_markers(&self, markers: UnacknowledgedWrites) -> Result<(), Failure> {
+        if markers.is_empty() {
+            return Ok(());
+        }
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                result = self.wait_until_acknowledged(markers) => result,
+                () = self.coordinator.engine.monitor().wait_for_read_stall() => Ok(()),
+            }
+        })
+        .await
     }
 }

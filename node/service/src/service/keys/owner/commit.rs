@@ -55,7 +55,9 @@ impl RedisKeyService {
         if commands.len() < keys.len() {
             keys.iter().for_each(|key| self.make_reply_wait_for_last_write(*key, &mut unacknowledged));
         }
-        self.follow_up_logins(namespace, logins, deadline).await;
+        let markers = self.follow_up_logins(namespace, logins, deadline).await;
+        // The keys are still locked, so a repeated logout, which finds no login, waits for the markers too.
+        self.wait_for_markers(markers).await?;
         // The writes are applied, so other transactions need not wait for the acknowledgments. A part of a larger commit
         // may be resent, however, and the resend of a transaction that had read it could then not recognize the record.
         let lock_guard = (is_part && !unacknowledged.needs_disk_sync()).then_some(lock_guard);

@@ -7,9 +7,9 @@ use sojourn_model::internal::versions::NEVER_RULE_CODE;
 use sojourn_model::session::{AuthState, Key, SessionView};
 
 use crate::coordinator::{Deadline, DisplacedSessions};
-use crate::service::keys::RedisKeyService;
 use crate::service::keys::ended_logins::EndedLogin;
 use crate::service::keys::moved_logins::MovedLogin;
+use crate::service::keys::{RedisKeyService, UnacknowledgedWrites};
 
 /// The changes to other records that follow a commit.
 #[derive(Default)]
@@ -25,13 +25,21 @@ impl LoginFollowUps {
 }
 
 impl RedisKeyService {
-    pub(super) async fn follow_up_logins(&self, namespace: &str, logins: LoginFollowUps, deadline: Deadline) {
+    /// Returns the markers that a reply must [wait for](Self::wait_for_markers).
+    pub(super) async fn follow_up_logins(
+        &self,
+        namespace: &str,
+        logins: LoginFollowUps,
+        deadline: Deadline,
+    ) -> UnacknowledgedWrites {
+        let mut markers = UnacknowledgedWrites::default();
         if !logins.ended.is_empty() {
-            self.record_ended_logins(namespace, logins.ended, deadline).await;
+            markers = self.record_ended_logins(namespace, logins.ended, deadline).await;
         }
         for sessions in logins.displaced {
             Box::pin(self.coordinator.principals().evict_displaced_sessions(sessions, deadline)).await;
         }
+        markers
     }
 
     /// If a Redis key stores a logged-in user's session, adds the key to that user's session list, or renews

@@ -153,7 +153,11 @@ impl RedisKeyService {
         let Some(commit) = self.prepared_commits.0.lock().remove(&transaction_id) else {
             return Ok(PartitionOwnerResponse::NotOwner);
         };
-        self.follow_up_logins(&commit.namespace, commit.logins, deadline).await;
+        let markers = self.follow_up_logins(&commit.namespace, commit.logins, deadline).await;
+        if self.wait_for_markers(markers).await.is_err() {
+            // The coordinator then writes the markers itself.
+            return Ok(PartitionOwnerResponse::NotOwner);
+        }
         self.wait_for_quorum(&commit.published, deadline).await?;
         self.poll_for_quorum(&Vec::from_iter(commit.polled_keys), commit.level, deadline).await?;
         Ok(PartitionOwnerResponse::Done)

@@ -161,7 +161,8 @@ impl Transaction<'_> {
                 logged_out_record: Some(slot.encoded_record.clone()),
             })
         });
-        service.record_ended_logins(&self.namespace, logins.collect(), self.deadline).await;
+        let markers = service.record_ended_logins(&self.namespace, logins.collect(), self.deadline).await;
+        service.wait_for_markers(markers).await?;
         service.report_missed_quorum(usize::from(level != Consistency::LocalOne))
     }
 }
