@@ -215,6 +215,49 @@ def test_index_write_logs_its_user_in_although_the_index_has_the_session(cluster
             assert cluster.cli("principal", "logout", user, "--namespace=redis").startswith(f"{count} ended")
 
 
+@two_regions
+@pytest.mark.parametrize("is_indexed", [False, True], ids=["unindexed", "indexed"])
+@pytest.mark.parametrize(
+    ("steps", "expected"),
+    [
+        ("add remove", None),
+        ("add clear", None),
+        ("add remove rename", None),
+        ("add rename remove", None),
+        ("add remove save", "content"),
+        ("add save", "index"),
+        ("remove add", "index"),
+        ("add remove add", "index"),
+    ],
+)
+def test_transaction_orders_an_index_write_like_separate_commands(cluster, steps, expected, is_indexed):
+    with cluster.nodes[0].connect() as client:
+        for is_transaction in (False, True):
+            users = {source: f"{source}-{uuid.uuid4()}" for source in ("index", "content")}
+            index = f"spring:session:index:{PRINCIPAL_INDEX}:{users['index']}"
+            key, _ = log_in_with_index(client, users["index"] if is_indexed else "another")
+            if not is_indexed:
+                client("HDEL", key, LOGIN[0])
+                client("HSET", key, *LOGIN)
+            commands = []
+            for step in steps.split():
+                new_id = new_key()
+                command = {
+                    "add": ["SADD", index, key.rpartition(":")[2]],
+                    "remove": ["HDEL", key, LOGIN[0]],
+                    "clear": ["HSET", key, LOGIN[0], ""],
+                    "save": ["HSET", key, LOGIN[0], LOGIN[1].replace(b"ada", users["content"].encode())],
+                    "rename": ["RENAME", key, new_id],
+                }[step]
+                commands.append(command)
+                key = new_id if step == "rename" else key
+            for command in [["MULTI"], *commands, ["EXEC"]] if is_transaction else commands:
+                client.text(*(it.decode() if isinstance(it, bytes) else it for it in command))
+            for source, user in users.items():
+                report = cluster.cli("principal", "logout", user, "--namespace=redis")
+                assert report.startswith("1 session ended" if source == expected else "0 sessions"), is_transaction
+
+
 @pytest.mark.parametrize("policy", [[], ["--refuse"]], ids=["evict", "refuse"])
 def test_session_limit_ignores_a_username_that_the_index_corrects(binaries, stack, tmp_path, policy):
     cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=3)).start()

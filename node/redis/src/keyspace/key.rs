@@ -17,6 +17,7 @@ use super::content::{
 };
 use super::shards::CollectionKind;
 use super::spring;
+use super::user::is_anonymous_spring_session;
 use crate::error::{CommandResult, WRONG_TYPE_ERROR, fail_with_reply};
 
 /// The state of one Redis key during a transaction, including the changes that have not been committed yet.
@@ -83,6 +84,8 @@ pub(super) struct PendingKeyChanges {
     pub(super) is_indexed: bool,
     /// The user of that index, unless a rule says where the user is.
     pub(super) indexed_user: Option<String>,
+    /// Whether a command has removed a Spring session's user, so that the index of the stored login no longer counts.
+    pub(super) has_user_left: bool,
     /// Whether the content may name the wrong user, and Spring will name the right one in its index.
     pub(super) awaits_index: bool,
     /// The login of the key that `RENAME` has moved here, whose user the content may not show.
@@ -93,7 +96,8 @@ pub(super) struct PendingKeyChanges {
 
 /// Records that a transaction has added a session to a user's index.
 pub(super) struct IndexListing {
-    pub(super) user: String,
+    /// `None` if a later command has removed the user from the session.
+    pub(super) user: Option<String>,
     pub(super) is_imported: bool,
 }
 
@@ -306,18 +310,34 @@ impl<'r> KeyInTransaction<'r> {
         self.pending_changes
             .changed_fields_or_members
             .extend(pairs.keys().map(|field| Bytes::copy_from_slice(field)));
+        let writes_user = pairs.keys().any(|field| spring::is_user_field(field));
         if let KeyContent::Hash(fields) = self.content.get_or_insert(KeyContent::Hash(HashFields::new())) {
             fields.extend(
                 pairs.into_iter().map(|(field, value)| (field.to_vec().into(), value.to_vec().into())),
             );
         }
+        if writes_user {
+            self.end_indexed_login_if_anonymous();
+        }
         Ok(added)
+    }
+
+    /// Call this after a change to a field that names a Spring session's user. An index outranks another name in the
+    /// content, but not a later removal of the user.
+    fn end_indexed_login_if_anonymous(&mut self) {
+        if self.content.as_ref().is_none_or(is_anonymous_spring_session) {
+            self.pending_changes.has_user_left = true;
+            if let Some(listing) = &mut self.pending_changes.index_listing {
+                listing.user = None;
+            }
+        }
     }
 
     /// Removes hash fields or set members, and returns the number removed. The key ceases to exist when its
     /// last entry is removed.
     pub(crate) fn remove_fields_or_members(&mut self, names: &[&[u8]]) -> usize {
         let mut removed = 0;
+        let mut removes_user = false;
         for name in names {
             let (was_present, is_empty) = match &mut self.content {
                 Some(KeyContent::Hash(fields)) => (fields.remove(*name).is_some(), fields.is_empty()),
@@ -327,6 +347,7 @@ impl<'r> KeyInTransaction<'r> {
             };
             if was_present {
                 removed += 1;
+                removes_user |= is_empty || spring::is_user_field(name);
                 self.pending_changes.is_content_written = true;
                 self.pending_changes.changed_fields_or_members.insert(Bytes::copy_from_slice(name));
             }
@@ -335,6 +356,9 @@ impl<'r> KeyInTransaction<'r> {
                 self.pending_changes.is_content_fully_replaced = true;
                 self.pending_changes.emits_del_event = true;
             }
+        }
+        if removes_user {
+            self.end_indexed_login_if_anonymous();
         }
         removed
     }
@@ -416,6 +440,7 @@ impl<'r> KeyInTransaction<'r> {
     fn take_content(&mut self) -> Option<KeyContent<'r>> {
         self.pending_changes.is_content_fully_replaced = true;
         self.pending_changes.drops_stored_members = true;
+        self.pending_changes.index_listing = None;
         self.content.take()
     }
 

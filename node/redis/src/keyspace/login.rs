@@ -85,7 +85,9 @@ fn find_login_from_elsewhere(
         (Some(user), _) => (user.clone(), true),
         (None, Some(previous)) => {
             let paths = Some(rules.user_paths(key.name, content)).filter(|paths| !paths.is_empty())?;
-            let is_indexed = is_indexed_login(previous) && !rules.has_configured_user_paths(key.name);
+            let is_indexed = is_indexed_login(previous)
+                && !changes.has_user_left
+                && !rules.has_configured_user_paths(key.name);
             match read_user_at(paths, content).into_principal() {
                 Some(user) if !user.is_empty() && !is_indexed => return None,
                 _ if previous.principal.is_empty() => return previous.to_moved_attribution(),

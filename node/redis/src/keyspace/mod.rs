@@ -50,7 +50,9 @@ pub(super) use shards::{
     LEVELS_BELOW_ROOT, MemberScope, ScoreRange, ShardId, Shards, VacantChild, is_vacant_shard,
     plan_detachment,
 };
-pub(super) use spring::{is_expiration_set, is_expiry_trigger, is_logout_field, is_spring_session};
+pub(super) use spring::{
+    SPRING_USER_PATHS, is_expiration_set, is_expiry_trigger, is_logout_field, is_spring_session,
+};
 pub(super) use user::read_user;
 
 use self::shards::needs_placement;
@@ -188,11 +190,13 @@ impl<'r> Transaction<'r> {
         let source = self.key_mut(from);
         let login = source.stored_login().map(Box::new);
         let index_listing = source.pending_changes.index_listing.take();
+        let has_user_left = source.pending_changes.has_user_left;
         if let Some((content, expires_at_ms)) = source.delete_and_take_content() {
             let target = self.key_mut(to);
             target.replace_content_and_expiry(content, expires_at_ms);
             target.pending_changes.login_before_rename = login;
             target.pending_changes.index_listing = index_listing;
+            target.pending_changes.has_user_left = has_user_left;
         }
     }
 

@@ -113,8 +113,8 @@ impl Transaction<'_> {
         let Ok(user) = str::from_utf8(user) else { return };
         for member in members {
             let session = self.key_mut(&session_name(namespace, member.as_ref()));
-            session.pending_changes.index_listing =
-                Some(Box::new(IndexListing { user: user.to_owned(), is_imported }));
+            let listing = || Box::new(IndexListing { user: Some(user.to_owned()), is_imported });
+            session.pending_changes.index_listing = session.exists().then(listing);
         }
     }
 
@@ -137,8 +137,8 @@ impl Transaction<'_> {
             if library != Some(SessionLibrary::Spring) || key.stored_state.is_logged_out_spring_session {
                 continue;
             }
-            let is_current = key.stored_state.principal == user && has_indexed_login(key);
-            let user = Some(user).filter(|_| !is_current && !rules.has_configured_user_paths(key.name));
+            let is_current = user.as_deref() == Some(key.stored_state.principal) && has_indexed_login(key);
+            let user = user.filter(|_| !is_current && !rules.has_configured_user_paths(key.name));
             key.pending_changes.is_indexed =
                 user.is_some() || !key.stored_state.storage_flags.stores_key_name;
             key.pending_changes.is_imported |= is_imported && user.is_some();
@@ -159,7 +159,7 @@ impl Transaction<'_> {
 }
 
 pub(super) fn has_indexed_login(key: &KeyInTransaction<'_>) -> bool {
-    key.stored_login().is_some_and(|it| is_indexed_login(&it))
+    !key.pending_changes.has_user_left && key.stored_login().is_some_and(|it| is_indexed_login(&it))
 }
 
 pub(super) fn is_indexed_login(login: &AuthState) -> bool {

@@ -11,6 +11,12 @@ use memchr::memmem;
 use super::{Encoding, HashFields, KeyContent};
 
 pub(super) const SECURITY_CONTEXT_FIELD: &[u8] = b"sessionAttr:SPRING_SECURITY_CONTEXT";
+/// The paths to the user. `PrincipalNameIndexResolver` prefers the servlet or the reactive attribute to the security context.
+pub(crate) const SPRING_USER_PATHS: [&[&str]; 3] = [
+    &["sessionAttr:org.springframework.session.FindByIndexNameSessionRepository.PRINCIPAL_NAME_INDEX_NAME"],
+    &["sessionAttr:PRINCIPAL_NAME_INDEX_NAME"],
+    &["sessionAttr:SPRING_SECURITY_CONTEXT", "authentication", "principal"],
+];
 const TIMEOUT_FIELD: &[u8] = b"maxInactiveInterval";
 const METADATA_FIELDS: [&[u8]; 3] = [b"creationTime", b"lastAccessedTime", TIMEOUT_FIELD];
 /// `Integer.valueOf(0)` in Java serialization.
@@ -28,6 +34,10 @@ pub(super) fn is_metadata_field(field: &[u8]) -> bool {
 
 pub(super) fn is_attribute_field(field: &[u8]) -> bool {
     field.starts_with(b"sessionAttr:")
+}
+
+pub(super) fn is_user_field(field: &[u8]) -> bool {
+    SPRING_USER_PATHS.iter().any(|path| path[0].as_bytes() == field)
 }
 
 /// Returns whether a hash is a session, or the part of one that a stale write recreates.

@@ -4,7 +4,7 @@
 
 use super::key_format::{EXPRESS_KEY_PREFIX, FLASK_KEY_PREFIX};
 use super::session_library::SessionLibrary;
-use crate::keyspace::FIBER_USER_PATHS;
+use crate::keyspace::{FIBER_USER_PATHS, SPRING_USER_PATHS};
 
 /// The members that identify a user object in an Express session, in order of preference.
 const EXPRESS_ID_MEMBERS: [&str; 5] = ["id", "_id", "sub", "nameID", "email"];
@@ -13,10 +13,6 @@ const EXPRESS_ID_MEMBERS: [&str; 5] = ["id", "_id", "sub", "nameID", "email"];
 const LARAVEL_USER_FIELD: &str = "login_web_59ba36addc2b2f9401580f014c7f58ea4e30989d";
 /// `Warden::SessionSerializer#key_for` for the scope `user`.
 const DEVISE_USER_FIELD: &str = "warden.user.user.key";
-/// `PrincipalNameIndexResolver` prefers this attribute to the security context.
-const SPRING_USER_FIELD: &str =
-    "sessionAttr:org.springframework.session.FindByIndexNameSessionRepository.PRINCIPAL_NAME_INDEX_NAME";
-const REACTIVE_SPRING_USER_FIELD: &str = "sessionAttr:PRINCIPAL_NAME_INDEX_NAME";
 
 /// Each library's paths to the user, in order of preference.
 pub(super) struct FrameworkUserIdPaths {
@@ -48,11 +44,7 @@ impl FrameworkUserIdPaths {
             fiber: FIBER_USER_PATHS.map(path).into(),
             flask_login: vec![path(&["_user_id"])],
             laravel: vec![path(&[LARAVEL_USER_FIELD])],
-            spring_security: vec![
-                path(&[SPRING_USER_FIELD]),
-                path(&[REACTIVE_SPRING_USER_FIELD]),
-                path(&["sessionAttr:SPRING_SECURITY_CONTEXT", "authentication", "principal"]),
-            ],
+            spring_security: SPRING_USER_PATHS.map(path).into(),
             symfony: vec![path(&["_sf2_attributes", "_security_main"])],
         }
     }
