@@ -98,6 +98,14 @@ def test_the_command_counts_what_it_cannot_reach(api):
     assert json.loads(api.cluster.cli(*erase, "--json"))["sessions_without_user"] == 2
     assert "no erasure reaches: about 2;" in run_combined(*api.cluster.command, *erase)
 
+    erase = ["principal", "erase", "nobody", f"--namespace={NAMESPACE}", "--json"]
+    count = json.loads(api.cluster.cli(*erase))["sessions_without_user"]
+    with api.node.connect() as redis:
+        # Neither a large set nor its shards are sessions, but the string may be one.
+        assert redis("ZADD", "ranking", *(it for number in range(500) for it in (number, number))) == 500
+        assert redis("SET", "note", "unknown") == "OK"
+    assert json.loads(api.cluster.cli(*erase))["sessions_without_user"] == count + 1
+
 
 def test_a_node_extrapolates_the_count_to_the_partitions_that_it_lacks(binaries, tmp_path):
     with Cluster(binaries, tmp_path, eu=3).start("membership.replicas_per_region = 1") as cluster:

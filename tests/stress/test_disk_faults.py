@@ -182,6 +182,27 @@ def test_redis_logouts_of_uncached_sessions_outlast_a_stall(binaries, tmp_path, 
             assert not any(client.pipeline(reads))
 
 
+def test_redis_logout_ends_renamed_keys_during_a_stall(binaries, tmp_path):
+    """The session lists are uncached, and no key's marker may wait for the list of another."""
+    with Cluster(binaries, tmp_path, eu=1, us=1) as cluster:
+        hosts = Region(cluster).hosts
+        frozen, remote = cluster.start(with_wan=True).nodes
+        keys = [f"sess:{number:032}" for number in range(12)]
+        renamed = [f"sess:{number:032}" for number in range(12, 24)]
+        with frozen.connect() as client:
+            for key in keys:
+                client.text("SET", key, json.dumps({"cookie": {}, "passport": {"user": key}}), "EX", 3_600)
+        restart_with_empty_caches(cluster, binaries, [frozen])
+        with frozen.connect() as near, remote.connect() as far:
+            assert all(near.text("GET", key) for key in keys)
+            with cluster.wan.partitioned():
+                set_disks(hosts, Disk.FROZEN)
+                assert near("DEL", *keys) == len(keys)
+                assert {far("RENAME", *names) for names in zip(keys, renamed, strict=True)} == {"OK"}
+            wait_until("the renamed keys end", lambda: far("EXISTS", *renamed) == 0)
+        set_disks(hosts, Disk.HEALTHY)
+
+
 def test_operators_logouts_outlast_a_stall_of_reads(binaries, tmp_path):
     (tmp_path / "password").write_text(PASSWORD)
     with Cluster(binaries, tmp_path, eu=3) as cluster, ThreadPoolExecutor(16) as pool:
