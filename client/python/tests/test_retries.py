@@ -74,10 +74,11 @@ def test_a_login_with_a_lost_response_creates_one_session(connect, eu, proxy):
     assert len(list(eu.list_sessions(user))) == 1
 
 
-def test_a_missed_local_quorum_gets_the_rest_of_the_timeout(connect, eu, proxy):
+@pytest.mark.parametrize("level", ["local_quorum", None], ids=["explicit", "from policy"])
+def test_a_missed_local_quorum_gets_the_rest_of_the_timeout(connect, eu, proxy, level):
     proxy.faults = [MISSED_QUORUM]
     session = eu.create()
-    connect([proxy.url, US]).update(session.id, {"a": 1}, consistency="local_quorum", timeout=30)
+    connect([proxy.url, US]).update(session.id, {"a": 1}, consistency=level, timeout=30)
     first, second = proxy.requests
     assert first.message == second.message
     assert int(first.headers["Connect-Timeout-Ms"]) < 15_000 < int(second.headers["Connect-Timeout-Ms"])
@@ -92,7 +93,14 @@ def test_a_failed_wait_for_the_quorum_still_reports_the_applied_write(connect, e
     assert len(proxy.requests) == 2
 
 
-@pytest.mark.parametrize("options", [{}, {"consistency": "local_quorum", "increment": {"n": 1}}])
+def test_a_missed_policy_level_creates_no_second_session(connect, proxy):
+    proxy.faults = [MISSED_QUORUM]
+    with pytest.raises(sojourn.ConsistencyNotReachedError):
+        connect(proxy.url).create()
+    assert len(proxy.requests) == 1
+
+
+@pytest.mark.parametrize("options", [{"increment": {"n": 1}}, {"consistency": "local_quorum", "increment": {"n": 1}}])
 def test_no_other_write_is_repeated_after_a_missed_quorum(connect, eu, proxy, options):
     proxy.faults = [MISSED_QUORUM]
     with pytest.raises(sojourn.ConsistencyNotReachedError):

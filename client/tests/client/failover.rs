@@ -142,6 +142,32 @@ fn creations(cluster: &Cluster) -> usize {
 }
 
 #[tokio::test]
+async fn missed_policy_level_gets_the_rest_of_the_timeout() {
+    let (cluster, client, id) = start().await;
+    cluster.set_behavior("eu-1", Behavior::SlowQuorum);
+    client.update("shop", &id, Changes::new().add("visits", 1)).timeout_ms(30_000).await.unwrap();
+    let keys = update_idempotency_keys(&cluster, "eu-1");
+    assert_eq!(keys, [keys[0].clone(), keys[0].clone()]);
+}
+
+#[tokio::test]
+async fn failed_wait_for_the_quorum_still_reports_the_applied_write() {
+    let (cluster, client, id) = start().await;
+    cluster.set_behavior("eu-1", Behavior::MissQuorumThenNotReady);
+    let updated = client.update("shop", &id, Changes::new().add("visits", 1)).await;
+    assert!(matches!(updated, Err(Error::Partial(_))), "{updated:?}");
+    assert_eq!(update_idempotency_keys(&cluster, "eu-1").len(), 2);
+}
+
+#[tokio::test]
+async fn missed_policy_level_creates_no_second_session() {
+    let (cluster, client, _) = start().await;
+    NODES.iter().for_each(|(_, name)| cluster.set_behavior(name, Behavior::SlowQuorum));
+    let created = client.create("shop").await;
+    assert!(matches!(created, Err(Error::Partial(_))), "{created:?}");
+}
+
+#[tokio::test]
 async fn login_avoids_an_unresponsive_node_without_creating_a_session_there() {
     let (cluster, client, _) = start().await;
     cluster.set_behavior("eu-1", Behavior::Unresponsive);

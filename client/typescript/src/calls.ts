@@ -25,7 +25,7 @@ export function createCall(given: options.CreateOptions): Call {
     loginProof,
     changes,
   };
-  return { ...sessionWrite("Create", effect, fields, write), sessionId: id };
+  return { ...sessionWrite("Create", effect, fields, write), sessionId: id, generatesId: id === undefined };
 }
 
 export function sessionWrite(

@@ -7,7 +7,10 @@ import type { CausalOptions } from "./options.js";
 import { type Request, Transport } from "./transport.js";
 import type * as wire from "./wire.js";
 
-export type Call = Pick<Request, "path" | "effect" | "message" | "retryLookup" | "onStale" | "marksAttempts"> &
+export type Call = Pick<
+  Request,
+  "path" | "effect" | "message" | "retryLookup" | "onStale" | "marksAttempts" | "generatesId"
+> &
   encode.Delivery &
   CausalOptions & {
     /** The session ID in the message, for routing. */

@@ -1,8 +1,15 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Config, TIMEOUT_MS_MAX } from "./config.js";
-import type { Attempt, Failure } from "./endpoint.js";
+import type { Attempt, Endpoint, Failure, Outcome } from "./endpoint.js";
 import { EndpointSelector } from "./endpoint-selector.js";
-import { NotYetError, OutcomeUnknownError, type SojournError, UnavailableError, UsageError } from "./errors.js";
+import {
+  NotYetError,
+  OutcomeUnknownError,
+  PartialWriteError,
+  type SojournError,
+  UnavailableError,
+  UsageError,
+} from "./errors.js";
 import { RetryBudget } from "./retry-budget.js";
 import type { Placement } from "./routing/router.js";
 import { checkInteger, stringifyMessage } from "./validation.js";
@@ -28,6 +35,8 @@ export interface Request {
   message: (causalToken: string | undefined, idempotencyKeyPrefix?: string) => object;
   /** Whether the idempotency key may mark the first attempt, which saves the nodes their coordination. */
   marksAttempts?: boolean;
+  /** Whether each attempt creates another session. */
+  generatesId?: boolean;
   placement?: Placement;
   causalToken?: string;
   /** Whether to drop the causal token once a node has rejected it or waited for it in vain. */
@@ -73,7 +82,11 @@ export class Transport {
           const silenceMs = Math.min(this.#config.attemptTimeoutMs * 2 ** round, shareMs);
           const mark = failures.unknownOutcome ? RETRY_PREFIX : FIRST_ATTEMPT_PREFIX;
           const message = request.message(causalToken, isMarked ? mark : undefined);
-          const outcome = await endpoint.send(this.#attempt(request, message, causalToken, silenceMs, remainingMs()));
+          let outcome = await endpoint.send(this.#attempt(request, message, causalToken, silenceMs, remainingMs()));
+          if (mayResendForQuorum(request, outcome)) {
+            const repeated = request.message(causalToken, isMarked ? RETRY_PREFIX : undefined);
+            outcome = (await this.#awaitQuorum(endpoint, request, repeated, remainingMs())) ?? outcome;
+          }
           this.#selector.noteRoutesEpoch(outcome.routesEpoch);
           if ("response" in outcome) {
             this.#selector.markHealthy(endpoint);
@@ -119,6 +132,18 @@ export class Transport {
     this.#selector.close();
   }
 
+  /** Resends a write with all of the remaining time. Returns no failure, which would hide that the write was applied. */
+  async #awaitQuorum(
+    endpoint: Endpoint,
+    request: Request,
+    message: object,
+    remainingMs: number,
+  ): Promise<Outcome | undefined> {
+    if (remainingMs <= 0 || this.#isClosed) return undefined;
+    const outcome = await endpoint.send(this.#attempt(request, message, undefined, remainingMs, remainingMs));
+    return "response" in outcome ? outcome : undefined;
+  }
+
   #attempt(
     request: Request,
     message: object,
@@ -141,6 +166,12 @@ export class Transport {
       sendTimeoutMs: silenceMs,
     };
   }
+}
+
+/** Whether a write had only one attempt's time for a level that the namespace's policy set, and is safe to repeat. */
+function mayResendForQuorum({ effect, waitsForReplicas, generatesId }: Request, outcome: Outcome): boolean {
+  const hasMissedQuorum = "error" in outcome && outcome.error instanceof PartialWriteError;
+  return hasMissedQuorum && effect === "idempotent" && !waitsForReplicas && !generatesId;
 }
 
 /** The failed attempts of one request. */

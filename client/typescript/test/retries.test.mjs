@@ -1,13 +1,16 @@
 // Lost responses, deadlines and idempotency keys.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { OutcomeUnknownError, SessionEndedError, SojournError, UnavailableError } from "sojourn-client";
+import { OutcomeUnknownError, PartialWriteError, SessionEndedError, SojournError, UnavailableError } from "sojourn-client";
 import { urls } from "./cluster.mjs";
 import { dropConnection, startProxy } from "./proxy.mjs";
 import { connect, eu, fails, replicasAgree, uniqueName, us } from "./support.mjs";
 
 const loseFirstResponse = { intercept: (_, number) => number === 1 && dropConnection };
 const respondWith = (status) => ({ intercept: () => (response) => response.writeHead(status).end("proxy error") });
+const MISSED_QUORUM = { code: "deadline_exceeded", reason: "CONSISTENCY_NOT_REACHED", message: "" };
+const missQuorum = (response) => response.writeHead(504).end(JSON.stringify(MISSED_QUORUM));
+const inTurn = (...faults) => ({ intercept: () => faults.shift() });
 
 test("a write whose response is lost is retried with the same idempotency key", async (t) => {
   const proxy = await startProxy(t, urls.eu, loseFirstResponse);
@@ -38,6 +41,37 @@ test("other non-idempotent writes are sent only once", async (t) => {
   await fails(client.erasePrincipal(uniqueName()), OutcomeUnknownError);
   await fails(client.login(uniqueName()), OutcomeUnknownError);
   assert.equal(proxy.requests.length, 4);
+});
+
+test("a write that misses its policy's level gets the rest of the timeout", async (t) => {
+  const faults = [];
+  const proxy = await startProxy(t, urls.eu, { intercept: () => faults.shift() });
+  const client = connect([proxy.url, urls.us]);
+  const { id } = await client.create();
+  faults.push(missQuorum);
+  await client.update(id, { set: { a: 1 }, timeoutMs: 30_000 });
+  const [, first, second, ...more] = proxy.requests;
+  const key = ({ message }) => atob(message.options.idempotencyKey);
+  assert.match(key(first), /^sojourn-first:/);
+  assert.equal(key(second), key(first).replace("first", "retry"));
+  assert.ok(first.headers["connect-timeout-ms"] < 15_000 && second.headers["connect-timeout-ms"] > 15_000);
+  assert.deepEqual(more, []);
+});
+
+test("a failed wait for the quorum still reports the applied write", async (t) => {
+  for (const fault of [missQuorum, dropConnection]) {
+    const proxy = await startProxy(t, urls.eu, inTurn(missQuorum, fault));
+    await fails(connect([proxy.url, urls.us]).update((await eu.create()).id, { set: { a: 1 } }), PartialWriteError);
+    assert.equal(proxy.requests.length, 2);
+  }
+});
+
+test("no other write is repeated after a missed quorum", async (t) => {
+  const proxy = await startProxy(t, urls.eu, { intercept: () => missQuorum });
+  const client = connect(proxy.url);
+  await fails(client.update((await eu.create()).id, { increment: { visits: 1 } }), PartialWriteError);
+  await fails(client.create(), PartialWriteError);
+  assert.equal(proxy.requests.length, 2);
 });
 
 test("all attempts share one deadline, and their number is limited", async (t) => {

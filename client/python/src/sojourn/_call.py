@@ -68,6 +68,8 @@ class Call(Generic[T]):
     options: CallOptions = field(repr=False)
     effect: Effect = Effect.READ
     session_id: str = field(default="", repr=False)
+    generates_id: bool = False
+    """Whether each attempt creates another session."""
     not_yet_wait: float | None = None
     """For a caller with a fallback: after `NOT_YET`, the remaining nodes get one attempt within so many seconds."""
 
@@ -86,12 +88,13 @@ class Call(Generic[T]):
         return self.message.get("wait") is not None or self._level in ("CONSISTENCY_EACH_QUORUM", "CONSISTENCY_ALL")
 
     @property
-    def waits_for_local_quorum(self) -> bool:
-        return self._level == "CONSISTENCY_LOCAL_QUORUM"
+    def may_resend_for_quorum(self) -> bool:
+        """Without a level, the namespace's policy may require a quorum."""
+        return self._level == "CONSISTENCY_LOCAL_QUORUM" or not (self._level or self.generates_id)
 
     @property
     def _level(self) -> str:
-        return str(self.message.get("options", {}).get("consistency", ""))
+        return str(self.message.get("options", {}).get("consistency") or "")
 
 
 def checked(options: CallOptions, allowed: type) -> CallOptions:

@@ -141,7 +141,7 @@ class RetryingRequest:
 
         Waiting for a silent replica's eviction can use up that time. The write is idempotent, so repeating it is safe.
         """
-        if self._uses_whole_timeout or not self._call.waits_for_local_quorum or not _has_missed_quorum(outcome):
+        if self._uses_whole_timeout or not self._call.may_resend_for_quorum or not _has_missed_quorum(outcome):
             return outcome
         remaining = self._deadline - time.monotonic()
         if remaining <= 0:

@@ -59,6 +59,7 @@ def create(
     # With a generated ID, a repeated request only leaves an unused session. A repeated adoption changes nothing.
     is_idempotent = not adopted_id or switched_at is not None
     call = scope.write(f"{SERVICE}/Create", fields, _session_with_new_id, options, is_idempotent=is_idempotent)
+    call.generates_id = not adopted_id
     if login and not adopted_id:
         # That session would count toward the user's session limit, and could evict one that is in use.
         call.effect = Effect.UNREPEATABLE_WRITE

@@ -3,6 +3,7 @@
 
 mod hedge;
 mod login;
+mod missed_quorum;
 mod region_fallback;
 
 use std::sync::Arc;
@@ -195,6 +196,13 @@ impl ClientInner {
         {
             Ok(Reply::Error(error)) => {
                 let error = from_wire(error);
+                if matches!(error, Error::Partial(_))
+                    && attempt_deadline < settings.deadline
+                    && let Some(reply) = Box::pin(self.await_missed_quorum(&pipeline, call, settings)).await
+                {
+                    node.health.record_success();
+                    return Ok(reply);
+                }
                 if indicates_unhealthy_node(&error) {
                     node.health.record_failure(self.uptime(), error.retry_after_ms());
                     // More handshakes would only add to an overload.

@@ -48,6 +48,10 @@ pub(crate) enum Behavior {
     /// Simulates a network partition from region `us`: all requests fail with `NOT_YET` and list `us` as
     /// unreachable.
     Partitioned,
+    /// Simulates slow replicas: a request fails with `CONSISTENCY_NOT_REACHED` unless it may take a second.
+    SlowQuorum,
+    /// Fails the next request with `CONSISTENCY_NOT_REACHED`, and all later ones with `NOT_READY`.
+    MissQuorumThenNotReady,
 }
 
 /// A fake node's current behavior, and a record of the traffic that it has received.
@@ -89,6 +93,7 @@ impl FakeNode {
         let mut replies = Vec::new();
         for call in request.calls.into_iter().rev() {
             let id = call.id;
+            let timeout_ms = call.timeout_ms;
             let Some(call) = call.call else {
                 if !matches!(behavior, Behavior::Unresponsive) {
                     let reply = Reply::Error(build_error(Code::InvalidArgument, "INVALID_ARGUMENT"));
@@ -113,7 +118,13 @@ impl FakeNode {
                     metadata: [("unasked_regions".to_owned(), "us".to_owned())].into(),
                     ..build_error(Code::Unavailable, "NOT_YET")
                 }),
-                Behavior::RejectRevocations
+                Behavior::SlowQuorum if timeout_ms < 1_000 => missed_quorum(),
+                Behavior::MissQuorumThenNotReady => {
+                    *self.state.behavior.lock().unwrap() = Behavior::NotReady;
+                    missed_quorum()
+                }
+                Behavior::SlowQuorum
+                | Behavior::RejectRevocations
                 | Behavior::RejectRotations
                 | Behavior::Lagging
                 | Behavior::Normal
@@ -138,6 +149,10 @@ impl FakeNode {
         }
         Ok(PipelineResponse { replies, congested: false })
     }
+}
+
+fn missed_quorum() -> Reply {
+    Reply::Error(build_error(Code::DeadlineExceeded, "CONSISTENCY_NOT_REACHED"))
 }
 
 fn is_read_with_causal_token(call: &Call) -> bool {
