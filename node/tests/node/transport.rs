@@ -87,6 +87,18 @@ async fn nodes_and_clients_of_the_cluster_are_served() {
 }
 
 #[tokio::test]
+async fn forgetting_a_channel_notifies_only_its_users() {
+    let server = TestServer::new(TransportLimits::default()).await;
+    let files = server.authority.issue("eu-2", &["sojourn://dev/node/eu/eu-2"]);
+    let channels = server.client_channels(&files, "dev", &node_identity("eu-2"));
+    let open = || channels.channel_until_forgotten(&server.address, expect_eu_node("eu-1")).1;
+    let forgotten = open();
+    channels.forget(&server.address, &expect_eu_node("eu-1"));
+    assert!(forgotten.is_cancelled());
+    assert!(!open().is_cancelled());
+}
+
+#[tokio::test]
 async fn request_canceled_while_connecting_does_not_fail_the_next_request() {
     let server = TestServer::new(TransportLimits::default()).await;
     let files = server.authority.issue("eu-2", &["sojourn://dev/node/eu/eu-2"]);

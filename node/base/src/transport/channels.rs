@@ -13,6 +13,7 @@ use rustls::pki_types::ServerName;
 use sojourn_net::{connect_with_retry_after_stall, split_address};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::closable::ClosableStream;
@@ -43,6 +44,16 @@ pub trait PeerChannels: Send + Sync + 'static {
     /// a failure. Callers with the same address and expected peer share one channel.
     fn channel(&self, address: &str, expect: ExpectedPeerIdentity) -> Channel;
 
+    /// Unstable. Like [`Self::channel`], and also returns a token that [`Self::forget`] cancels.
+    #[doc(hidden)]
+    fn channel_until_forgotten(
+        &self,
+        address: &str,
+        expect: ExpectedPeerIdentity,
+    ) -> (Channel, CancellationToken) {
+        (self.channel(address, expect), CancellationToken::new())
+    }
+
     /// Removes an unresponsive channel from the cache, so that the next caller gets a new connection.
     /// Existing users keep the old connection until it breaks.
     fn forget(&self, address: &str, expect: &ExpectedPeerIdentity);
@@ -66,7 +77,7 @@ pub type PeerAddressOverrides = BTreeMap<String, BTreeMap<String, String>>;
 pub struct TlsChannels {
     dialer: Arc<PeerDialer>,
     address_overrides: PeerAddressOverrides,
-    cached_channels: Mutex<BTreeMap<(String, ExpectedPeerIdentity), Channel>>,
+    cached_channels: Mutex<BTreeMap<(String, ExpectedPeerIdentity), (Channel, CancellationToken)>>,
 }
 
 struct PeerDialer {
@@ -113,19 +124,29 @@ impl TlsChannels {
 
 impl PeerChannels for TlsChannels {
     fn channel(&self, address: &str, expect: ExpectedPeerIdentity) -> Channel {
+        self.channel_until_forgotten(address, expect).0
+    }
+
+    fn channel_until_forgotten(
+        &self,
+        address: &str,
+        expect: ExpectedPeerIdentity,
+    ) -> (Channel, CancellationToken) {
         let address = self.address_to_dial(address, &expect).to_owned();
         let mut cached = self.cached_channels.lock();
-        if let Some(channel) = cached.get(&(address.clone(), expect.clone())) {
-            return channel.clone();
-        }
-        let channel = self.dialer.clone().build_lazy_channel(address.clone(), expect.clone());
-        cached.insert((address, expect), channel.clone());
-        channel
+        let entry = cached.entry((address, expect)).or_insert_with_key(|(address, expect)| {
+            let channel = self.dialer.clone().build_lazy_channel(address.clone(), expect.clone());
+            (channel, CancellationToken::new())
+        });
+        entry.clone()
     }
 
     fn forget(&self, address: &str, expect: &ExpectedPeerIdentity) {
         let address = self.address_to_dial(address, expect).to_owned();
-        self.cached_channels.lock().remove(&(address, expect.clone()));
+        let removed = self.cached_channels.lock().remove(&(address, expect.clone()));
+        if let Some((_, forgotten)) = removed {
+            forgotten.cancel();
+        }
     }
 
     fn resolved(&self) -> BTreeMap<String, String> {

@@ -14,6 +14,7 @@ use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
 use super::ReplicationContext;
+use super::dial::expected_certificate_identity;
 use crate::forward::ForwardError;
 
 /// Maximum number of requests or responses in one gRPC message.
@@ -198,7 +199,9 @@ impl<M: StreamingRpc> RequestStreams<M> {
             return Ok(stream.clone());
         }
         let message_bytes_max = shared.grpc_message_bytes_max();
-        let channel = shared.channel_to(&shared.find_member(to).ok_or(ForwardError::Unreachable(to))?);
+        let node = shared.find_member(to).ok_or(ForwardError::Unreachable(to))?;
+        let (channel, forgotten) =
+            shared.peer_channels.channel_until_forgotten(&node.address, expected_certificate_identity(&node));
         let (request_sender, queue) = mpsc::unbounded_channel();
         let in_flight_byte_budget = Arc::new(Semaphore::new(shared.config.forward_bytes_max));
         let waiters = Mutex::new(ResponseWaiters {
@@ -219,6 +222,8 @@ impl<M: StreamingRpc> RequestStreams<M> {
         shared.spawn("replication.forward", async move {
             let end = tokio::select! {
                 () = task_stream.close_token.cancelled() => Ok(StreamEndReason::Broken),
+                // Membership also discards unresponsive connections, and probes check only the new one.
+                () = forgotten.cancelled() => Ok(StreamEndReason::Broken),
                 end = task_stream.dispatch_responses(channel, message_bytes_max, queue) => end,
             };
             let end = end.unwrap_or_else(|status| {

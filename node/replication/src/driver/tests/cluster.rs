@@ -46,6 +46,8 @@ pub(super) struct TestNode<R = InMemoryReplica> {
     pub(super) replica: Arc<R>,
     pub(super) replication: Arc<Replication>,
     pub(super) has_forgotten_a_connection: Arc<AtomicBool>,
+    /// Canceling this simulates that membership discards the node's connections.
+    pub(super) connections_forgotten: CancellationToken,
     /// Whether the node's server drops everything that it would send.
     pub(super) is_muted: Arc<AtomicBool>,
     server_shutdown: CancellationToken,
@@ -152,7 +154,9 @@ fn start_node<R: Replica>(
         ..ReplicationConfig::default()
     };
     let has_forgotten_a_connection = Arc::<AtomicBool>::default();
+    let connections_forgotten = CancellationToken::new();
     let channels = Arc::new(PlaintextChannels {
+        forgotten: connections_forgotten.clone(),
         name: format!("n{id}"),
         has_forgotten: has_forgotten_a_connection.clone(),
     });
@@ -203,6 +207,7 @@ fn start_node<R: Replica>(
         replica,
         replication,
         has_forgotten_a_connection,
+        connections_forgotten,
         is_muted,
         server_shutdown,
         membership_sender: sender,
@@ -223,11 +228,20 @@ impl MembershipReporter for FailingSyncReports {
 struct PlaintextChannels {
     name: String,
     has_forgotten: Arc<AtomicBool>,
+    forgotten: CancellationToken,
 }
 
 impl PeerChannels for PlaintextChannels {
     fn forget(&self, _: &str, _: &ExpectedPeerIdentity) {
         self.has_forgotten.store(true, Ordering::Relaxed);
+    }
+
+    fn channel_until_forgotten(
+        &self,
+        address: &str,
+        expect: ExpectedPeerIdentity,
+    ) -> (Channel, CancellationToken) {
+        (self.channel(address, expect), self.forgotten.clone())
     }
 
     fn channel(&self, address: &str, _: ExpectedPeerIdentity) -> Channel {

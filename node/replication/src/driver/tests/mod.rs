@@ -126,6 +126,19 @@ async fn only_the_first_write_claim_waits_for_a_frozen_peer() {
 }
 
 #[tokio::test]
+async fn connection_that_membership_discards_loses_its_streams() {
+    let cluster = Cluster::start(&["eu", "us"]).await;
+    cluster.wait_until_linked().await;
+    let node = &cluster.nodes[0];
+    let call = Call::Touch(TouchRequest { namespace: "stalled".into(), ..TouchRequest::default() });
+    let (result, ()) =
+        tokio::join!(node.replication.forward(ReplicaId(2), call, Duration::from_secs(20)), async {
+            node.connections_forgotten.cancel();
+        });
+    assert!(matches!(result, Err(ForwardError::Broken(_))), "{result:?}");
+}
+
+#[tokio::test]
 async fn shortfall_names_unreachable_region() {
     let cluster = Cluster::start(&["eu", "eu", "us"]).await;
     cluster.wait_until_linked().await;
