@@ -118,10 +118,11 @@ impl ReplicaResponseTracker {
     #[must_use]
     pub fn outcome_so_far(&self) -> LookupMiss {
         // One response is not enough while another replica of the region is pending, because only that
-        // replica may have the session. Nor is a minority enough, because the others may be serving without it.
+        // replica may have the session. At most one replica may have failed, because a new ID is only on two.
         self.outcome_given(|region| {
             let count = |state: QueryState| region.values().filter(|it| **it == state).count();
-            count(QueryState::Responded) >= count(QueryState::Failed) && count(QueryState::Pending) == 0
+            count(QueryState::Failed) <= count(QueryState::Responded).min(1)
+                && count(QueryState::Pending) == 0
                 || sojourn_model::injected_bug!(SilenceIsADenial)
         })
     }
@@ -209,6 +210,18 @@ mod tests {
         assert_eq!(poll.miss_reason_if_finished(), Some(unchecked_regions(&["eu"])));
         poll.record_response(ReplicaId(2), true);
         assert_eq!(poll.miss_reason_if_finished(), Some(LookupMiss::Everywhere));
+    }
+
+    #[test]
+    fn two_unreachable_replicas_may_both_have_a_new_id() {
+        for replicas in [&[1, 2, 3, 4][..], &[1, 2, 3, 4, 5]] {
+            let layout = layout(1, &[("eu", replicas)]);
+            let mut poll = ReplicaResponseTracker::new(&layout, Partition(0), ME, |_| false);
+            replicas[3..].iter().for_each(|replica| poll.record_response(ReplicaId(*replica), true));
+            assert_eq!(poll.miss_reason_if_finished(), Some(unchecked_regions(&["eu"])));
+            poll.record_response(ReplicaId(2), true);
+            assert_eq!(poll.miss_reason_if_finished(), Some(LookupMiss::Everywhere));
+        }
     }
 
     #[test]
