@@ -10,8 +10,8 @@ use crate::oracle::Oracle;
 /// Checks that a retried increment is applied only once: a session's counter must stay within the range that
 /// its requests can add up to.
 ///
-/// A retry on another node or after a restart may be applied again, because only the process that handled the
-/// first request knows its idempotency key.
+/// A retry may be applied again in another region, or once all replicas that knew its idempotency key were evicted or
+/// restarted (exception 5). At the core level, only the process that handled the first request knows the key.
 pub(crate) struct IdempotentRetryInvariant;
 
 impl Invariant for IdempotentRetryInvariant {
@@ -58,7 +58,7 @@ fn check_counter_in_range(
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
-    use crate::internal::plan::{Action, NodeId};
+    use crate::internal::plan::{Action, MinorityPolicy, NodeId, SimulationDetailLevel};
     use crate::internal::record::DiskLoss;
 
     fn run_with_retry_on(node: NodeId) -> TestRun<IdempotentRetryInvariant> {
@@ -87,6 +87,27 @@ mod tests {
             "another node may not know the idempotency key"
         );
         assert!(read_counter(&mut run_with_retry_on(NODES[1]), 12).is_err());
+    }
+
+    #[test]
+    fn full_level_retry_counts_once_per_region() {
+        let may_count_twice = |restarted: &[NodeId], node| {
+            let plan = [Action::Create, Action::AddToCounter { amount: 4 }, Action::Read].map(default_op);
+            let mut run = TestRun::new(IdempotentRetryInvariant).with_operations(&plan).modify_plan(|plan| {
+                plan.level = SimulationDetailLevel::FullStack;
+                plan.shape.minority = MinorityPolicy::Stop;
+            });
+            run.ack_write(0, NODES[0]).ack_write(1, NODES[0]);
+            for node in restarted {
+                run.crash_and_restart(*node, DiskLoss::UnsyncedWrites);
+            }
+            run.retry(1, RequestResult::Acknowledged { node }).unwrap();
+            read_counter(&mut run, 8).is_ok()
+        };
+        assert!(!may_count_twice(&[], NODES[1]));
+        assert!(!may_count_twice(&NODES[..2], NODES[0]), "one replica still knows the key");
+        assert!(may_count_twice(&NODES[..3], NODES[0]));
+        assert!(may_count_twice(&[], NODES[3]), "another region does not know the key");
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::Invariant;
-use crate::internal::plan::{Action, CausalTokenChoice};
+use crate::internal::plan::{Action, CausalTokenChoice, SimulationDetailLevel};
 use crate::internal::record::{ObservedSessionState, RunEvent};
 use crate::oracle::{Oracle, RequestId, SessionObservation, TrackedRequest};
 
@@ -14,8 +14,8 @@ use crate::oracle::{Oracle, RequestId, SessionObservation, TrackedRequest};
 /// must not give that response, because the session may exist there. It may do so only if the request has a
 /// causal token and the node has all of that token's writes.
 ///
-/// The check is skipped during faults on individual links, because the queried peer may then lack the latest
-/// writes of its own region.
+/// At the full level, an issued ID is on two replicas, so it must be found despite one bad node or link in its region.
+/// Other writes count only if their node is responsive and no individual link has a fault.
 pub(crate) struct NoFalseNotFoundInvariant;
 
 impl Invariant for NoFalseNotFoundInvariant {
@@ -28,19 +28,25 @@ impl Invariant for NoFalseNotFoundInvariant {
         let request = oracle
             .request((*operation_index, *is_retry))
             .filter(|request| request.planned_operation.action.sends_existing_session_id());
-        let Some(request) = request.filter(|request| is_not_found_response_checkable(request, oracle)) else {
-            return Ok(());
-        };
+        let Some(request) = request else { return Ok(()) };
         let Some((node, ObservedSessionState::Absent)) = oracle.state_observed_by(request) else {
             return Ok(());
         };
         let session = request.planned_operation.session;
-        let holders = oracle.cluster_history().responsive_nodes(request.sent_at_us, at_us);
-        let required: BTreeSet<RequestId> = holders
-            .flat_map(|holder| {
-                oracle.local_writes_node_must_retain(session, holder, request.sent_at_us, at_us)
-            })
-            .collect();
+        if oracle.possibly_applied_writes(session).any(|write| write.action() == Action::Revoke) {
+            return Ok(());
+        }
+        let mut required = issued_ids_with_reachable_copy(request, at_us, oracle);
+        if must_reach_responsive_nodes(request, oracle) {
+            for holder in oracle.cluster_history().responsive_nodes(request.sent_at_us, at_us) {
+                required.extend(oracle.local_writes_node_must_retain(
+                    session,
+                    holder,
+                    request.sent_at_us,
+                    at_us,
+                ));
+            }
+        }
         let observation = SessionObservation {
             session,
             observed_session_state: &ObservedSessionState::Absent,
@@ -50,25 +56,50 @@ impl Invariant for NoFalseNotFoundInvariant {
         };
         oracle
             .check_observed_session_state(observation, &required)
-            .map_err(|detail| format!("{detail}, and a running node stores it"))
+            .map_err(|detail| format!("{detail}, and a replica stores it"))
     }
 }
 
-/// Returns whether the invariant applies to a "not found" response to `request`. It does not if individual
-/// links had faults, or the session may have been logged out.
-fn is_not_found_response_checkable(request: &TrackedRequest, oracle: &Oracle) -> bool {
+/// Returns the acknowledged creations and rotations whose IDs `request` must not deny, whichever node is bad.
+fn issued_ids_with_reachable_copy(
+    request: &TrackedRequest,
+    at_us: u64,
+    oracle: &Oracle,
+) -> BTreeSet<RequestId> {
+    let operation = request.planned_operation;
+    if oracle.plan().level == SimulationDetailLevel::Core || operation.causal_token != CausalTokenChoice::None
+    {
+        return BTreeSet::new();
+    }
+    let health = oracle.cluster_health();
+    let has_reachable_copy = |write: &&TrackedRequest| {
+        let Some((node, _)) = write.acknowledging_node_and_time() else { return false };
+        // Exception 3: a rotation succeeds even without a second copy, so it may be lost with its node.
+        let is_kept_rotation = write.action().rotation_grace_ms().is_some()
+            && oracle.has_applied(node, write, (request.sent_at_us, at_us));
+        (write.action().is_create() || is_kept_rotation)
+            && write.was_applied_before(request.sent_at_us)
+            && health.must_find_issued_id(node, write.sent_at_us, at_us)
+    };
+    oracle
+        .possibly_applied_writes(operation.session)
+        .filter(has_reachable_copy)
+        .map(|write| write.id)
+        .collect()
+}
+
+/// Returns whether a lookup for `request` must reach every responsive node, or else report its region as unreachable.
+fn must_reach_responsive_nodes(request: &TrackedRequest, oracle: &Oracle) -> bool {
     let nodes = oracle.cluster_history();
-    let is_revoke = |other: &TrackedRequest| other.planned_operation.action == Action::Revoke;
     nodes.is_network_healthy_except_region_isolation(request.sent_at_us)
         && (nodes.is_network_healthy() || request.planned_operation.causal_token == CausalTokenChoice::None)
-        && !oracle.possibly_applied_writes(request.planned_operation.session).any(is_revoke)
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op};
     use super::*;
-    use crate::internal::plan::{Fault, NetworkPartitionMode, PlannedOperation};
+    use crate::internal::plan::{Fault, MinorityPolicy, NetworkPartitionMode, PlannedOperation};
     use crate::internal::record::{RequestRejectionReason, SessionIdVersion};
 
     const READ: usize = 1;
@@ -149,6 +180,33 @@ mod tests {
             "the check must be skipped while links recover"
         );
         assert!(clogged.advance_ms(20_000).read(READ, NODES[3], ObservedSessionState::Absent).is_err());
+    }
+
+    #[test]
+    fn full_level_excuses_only_two_faults_or_a_serving_minority() {
+        use crate::internal::record::NodeState::Down;
+        let may_deny = |minority, down: &[usize], is_clogged: bool| {
+            let mut run = TestRun::new(NoFalseNotFoundInvariant)
+                .with_operations(&[Action::Create, Action::Read].map(default_op))
+                .with_faults(&[Fault::Clog { from: NODES[0], to: NODES[1] }])
+                .modify_plan(|plan| {
+                    plan.level = SimulationDetailLevel::FullStack;
+                    plan.shape.minority = minority;
+                });
+            run.ack_write(0, NODES[0]);
+            for index in down {
+                run.set_node_state(NODES[*index], Down);
+            }
+            if is_clogged {
+                run.start_fault(0);
+            }
+            run.read(READ, NODES[3], ObservedSessionState::Absent).is_ok()
+        };
+        assert!(!may_deny(MinorityPolicy::Stop, &[0], false));
+        assert!(!may_deny(MinorityPolicy::Stop, &[], true));
+        assert!(may_deny(MinorityPolicy::Stop, &[0, 1], false));
+        assert!(may_deny(MinorityPolicy::Stop, &[2], true));
+        assert!(may_deny(MinorityPolicy::Serve, &[0], false));
     }
 
     #[test]

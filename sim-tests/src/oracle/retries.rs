@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Oracle, RequestId, RequestStatus, TrackedRequest};
-use crate::internal::plan::{Action, SessionId};
+use crate::internal::plan::{Action, SessionId, SimulationDetailLevel};
 
 /// The minimum time for which a node remembers an idempotency key, in microseconds. It is the node's
 /// configured retention time, minus a margin for clock error.
@@ -25,6 +25,24 @@ impl Oracle {
             return 1;
         }
         effects.iter().map(|request| self.upper_bound_on_times_applied(request)).sum()
+    }
+
+    /// Returns the maximum number of times that an increment may have taken effect. At the full level, a region's
+    /// replicas share the idempotency key, and never repeat an increment whose outcome they do not know.
+    fn upper_bound_on_increments(&self, operation: usize) -> usize {
+        let bound = self.upper_bound_on_operation_runs(operation);
+        if bound <= 1 || self.plan().level == SimulationDetailLevel::Core {
+            return bound;
+        }
+        let attempts = self.attempts(operation);
+        let from_us = attempts.clone().map(|it| it.sent_at_us).min().unwrap_or_default();
+        let until_us =
+            attempts.clone().map(|it| it.latest_effect_us().min(self.now_us)).max().unwrap_or(from_us);
+        let nodes: Vec<_> =
+            attempts.map(|it| it.write_node_and_response_time_us().map(|(node, _)| node)).collect();
+        let is_detected = until_us - from_us < IDEMPOTENCY_WINDOW_US
+            && self.cluster_health().must_detect_retry(&nodes, from_us, until_us);
+        if is_detected { 1 } else { bound }
     }
 
     /// Returns whether a request and its retry were both handled by the same node, with no restart in
@@ -74,13 +92,13 @@ impl Oracle {
                 _ => None,
             }
         });
-        // The set collapses a request and its retry into one entry, because `upper_bound_on_operation_runs` accounts for
+        // The set collapses a request and its retry into one entry, because `upper_bound_on_increments` accounts for
         // both.
         for (operation, amount) in adds.collect::<BTreeSet<_>>() {
             let is_required = [false, true].iter().any(|is_retry| required.contains(&(operation, *is_retry)));
             let fewest_total = i64::from(is_required) * amount;
             let most_total =
-                i64::try_from(self.upper_bound_on_operation_runs(operation)).unwrap_or(i64::MAX) * amount;
+                i64::try_from(self.upper_bound_on_increments(operation)).unwrap_or(i64::MAX) * amount;
             // Amounts can be negative, so either total may be the lower bound.
             counter_min += fewest_total.min(most_total);
             counter_max += fewest_total.max(most_total);

@@ -1,4 +1,4 @@
-//! The exceptions to the rule that a region behaves like one Redis server.
+//! The exceptions to the rules that a region behaves like one Redis server, detects retries and finds its sessions.
 //!
 //! Each follows from `docs/reference/guarantees.md`. Under all other faults, a node may reject a command, but must
 //! not return a wrong reply.
@@ -15,12 +15,47 @@ pub(super) fn exempt_periods(
     shape: &SimClusterConfig,
     loss: fn(NodeId) -> Impairment,
 ) -> Vec<TimeSpan> {
+    let mut periods = stable_periods(region);
+    periods.retain(|period| RegionState::new(region, shape, *period).is_exempt(loss));
+    periods
+}
+
+/// Exception 5: the region may have been split during `span`, or all replicas that knew an idempotency key may have
+/// been evicted or restarted.
+pub(super) fn may_miss_retry(region: &RegionHistory, shape: &SimClusterConfig, span: TimeSpan) -> bool {
+    let mut impaired = BTreeSet::new();
+    states_during(region, shape, span).any(|state| {
+        impaired.extend(state.members.iter().copied().filter(|node| state.is_impaired(*node)));
+        state.may_have_split_brain() || impaired.len() >= state.replica_count()
+    })
+}
+
+/// Exceptions 3 and 5: at some time during `span`, the region may have depended on a single copy of a session ID.
+pub(super) fn may_lack_second_copy(region: &RegionHistory, shape: &SimClusterConfig, span: TimeSpan) -> bool {
+    states_during(region, shape, span)
+        .any(|state| state.may_minority_serve() || state.replica_count() < 2 || state.has_several_faults())
+}
+
+fn states_during<'a>(
+    region: &RegionHistory,
+    shape: &'a SimClusterConfig,
+    span: TimeSpan,
+) -> impl Iterator<Item = RegionState<'a>> {
+    let periods =
+        stable_periods(region).into_iter().filter(move |it| it.overlaps(span.from_us, span.until_us));
+    periods.map(move |period| RegionState::new(region, shape, period))
+}
+
+/// Divides the run at every change of the region's members or impairments.
+fn stable_periods(region: &RegionHistory) -> Vec<TimeSpan> {
     let spans =
         region.impairments.iter().map(|(_, span)| span).chain(region.members.iter().map(|(_, span)| span));
     let bounds: BTreeSet<u64> = spans.flat_map(|span| [span.from_us, span.until_us]).collect();
-    let periods =
-        bounds.iter().zip(bounds.iter().skip(1)).map(|(&from_us, &until_us)| TimeSpan { from_us, until_us });
-    periods.filter(|period| RegionState::new(region, shape, *period).is_exempt(loss)).collect()
+    bounds
+        .iter()
+        .zip(bounds.iter().skip(1))
+        .map(|(&from_us, &until_us)| TimeSpan { from_us, until_us })
+        .collect()
 }
 
 /// A region during a period in which its members and impairments do not change.
@@ -97,14 +132,24 @@ impl<'a> RegionState<'a> {
         self.members.len().min(self.shape.replicas_per_region as usize)
     }
 
+    /// Returns whether no single bad node explains all impairments.
+    fn has_several_faults(&self) -> bool {
+        self.has(Impairment::RegionWide)
+            || self.count(|node| self.impairments.iter().all(|impairment| impairment.affects(node))) == 0
+    }
+
     fn impaired_count(&self) -> usize {
-        let impairs = |impairment: &Impairment, node: NodeId| match *impairment {
+        self.count(|node| self.is_impaired(node))
+    }
+
+    fn is_impaired(&self, node: NodeId) -> bool {
+        let impairs = |impairment: &Impairment| match *impairment {
             Impairment::CutLink(a, b) if a == node || b == node => {
                 !self.is_shut_out(if a == node { b } else { a })
             }
             _ => impairment.affects(node),
         };
-        self.count(|node| self.is_shut_out(node) || self.impairments.iter().any(|it| impairs(it, node)))
+        self.is_shut_out(node) || self.impairments.iter().any(impairs)
     }
 
     /// Returns whether a node is cut from all others and may not serve alone. It then cannot make the region leave them out.

@@ -2,7 +2,7 @@
 
 use super::RedisOperation;
 use super::clocks::{ClockError, clock_errors};
-use super::exemptions::exempt_periods;
+use super::exemptions::{exempt_periods, may_lack_second_copy, may_miss_retry};
 use super::impairments::{Impairment, RegionHistory, isolations};
 use super::time_span::TimeSpan;
 use super::timeline::{InjectedFault, Timeline};
@@ -44,6 +44,28 @@ impl ClusterHealthHistory {
 
     pub(super) fn region_of(&self, node: NodeId) -> Option<&RegionHistory> {
         self.regions.iter().find(|region| region.members.iter().any(|(member, _)| *member == node))
+    }
+
+    /// Returns whether one region had to recognize the idempotency key of all attempts from `from_us` to `until_us`.
+    /// `nodes` has the node that served each attempt, if it is known.
+    pub(crate) fn must_detect_retry(&self, nodes: &[Option<NodeId>], from_us: u64, until_us: u64) -> bool {
+        let has_member = |region: &RegionHistory, node| region.members.iter().any(|(it, _)| *it == node);
+        let mut candidates = self
+            .regions
+            .iter()
+            .filter(|region| nodes.iter().flatten().all(|node| has_member(region, *node)))
+            .peekable();
+        candidates.peek().is_some()
+            && candidates.all(|region| !may_miss_retry(region, &self.shape, TimeSpan { from_us, until_us }))
+            && !self.had_several_wrong_clocks(from_us, until_us)
+    }
+
+    /// Returns whether a lookup at `until_us` must reach a copy of an ID that `node` issued after `from_us`, or else
+    /// report the node's region as unreachable.
+    pub(crate) fn must_find_issued_id(&self, node: NodeId, from_us: u64, until_us: u64) -> bool {
+        let span = TimeSpan { from_us, until_us };
+        self.region_of(node).is_some_and(|region| !may_lack_second_copy(region, &self.shape, span))
+            && !self.had_several_wrong_clocks(from_us, until_us)
     }
 
     /// Returns whether two operations ran in the same region, and that region had to behave like a single
