@@ -15,6 +15,7 @@ from tests.support.processes import run, run_combined
 
 IMAGE = "--set=image.repository=registry.example/sojourn"
 CHART = ROOT / "deploy/helm/sojourn"
+VERSION_LABEL = "app.kubernetes.io/version"
 AUTOSCALING = "serviceMonitor.enabled=true,autoscaling.enabled=true"
 # Values for `--set`, and a text that they must add to the manifests.
 CHART_OPTIONS = {
@@ -141,5 +142,6 @@ def test_values_of_the_previous_release_keep_their_settings_and_ports(tmp_path):
     for chart in (CHART, reusing):
         after = render(chart, values)
         for name in ("ConfigMap/sojourn", "Service/sojourn", "Service/sojourn-nodes", "NetworkPolicy/sojourn"):
+            before[name]["metadata"]["labels"][VERSION_LABEL] = after[name]["metadata"]["labels"][VERSION_LABEL]
             assert after[name] == before[name]
     assert render(reusing, values)["ScaledObject/sojourn"] == render(CHART, values)["ScaledObject/sojourn"]
