@@ -1,7 +1,13 @@
 // Lost responses, deadlines and idempotency keys.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { OutcomeUnknownError, PartialWriteError, SessionEndedError, SojournError, UnavailableError } from "sojourn-client";
+import {
+  OutcomeUnknownError,
+  PartialWriteError,
+  SessionEndedError,
+  SojournError,
+  UnavailableError,
+} from "sojourn-client";
 import { urls } from "./cluster.mjs";
 import { dropConnection, startProxy } from "./proxy.mjs";
 import { connect, eu, fails, replicasAgree, uniqueName, us } from "./support.mjs";
