@@ -6,6 +6,7 @@ module does not count, because that is how a submodule adds methods to its paren
 """
 
 import graphlib
+import itertools
 import re
 import sys
 from collections.abc import Iterator
@@ -93,14 +94,14 @@ class Crate:
 def cycles(source_directory: Path) -> list[str]:
     """Describes cycles until the remaining imports have none."""
     graph = Crate(source_directory).graph()
-    found = []
+    found: list[str] = []
     while True:
         try:
             graphlib.TopologicalSorter(graph).prepare()
             return found
         except graphlib.CycleError as error:
             cycle = error.args[1][::-1]
-        edges = list(zip(cycle, cycle[1:], strict=False))
+        edges = list(itertools.pairwise(cycle))
         steps = (f" -({', '.join(sorted(graph[user][used]))})-> {'::'.join(used)}" for user, used in edges)
         found.append("::".join(cycle[0]) + "".join(steps))
         user, used = min(edges, key=lambda edge: len(graph[edge[0]][edge[1]]))
