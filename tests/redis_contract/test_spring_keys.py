@@ -9,6 +9,7 @@ import pytest
 from tests.redis_contract.test_regions import is_cut_off
 from tests.support.cluster import Cluster
 from tests.support.polling import wait_until
+from tests.support.resp import Error
 
 two_regions = pytest.mark.parametrize("cluster", ["two_regions"], indirect=True)
 
@@ -218,27 +219,27 @@ def test_index_write_logs_its_user_in_although_the_index_has_the_session(cluster
 @two_regions
 @pytest.mark.parametrize("is_indexed", [False, True], ids=["unindexed", "indexed"])
 @pytest.mark.parametrize(
-    ("steps", "expected"),
+    ("steps", "is_logged_in"),
     [
-        ("add remove", None),
-        ("add clear", None),
-        ("add remove rename", None),
-        ("add rename remove", None),
-        ("add remove save", "content"),
-        ("add save", "index"),
-        ("remove add", "index"),
-        ("add remove add", "index"),
+        ("add remove", False),
+        ("add clear", False),
+        ("add remove rename", False),
+        ("add rename remove", False),
+        ("add remove save", False),
+        ("add save", True),
+        ("remove add", True),
+        ("add remove add", True),
     ],
 )
-def test_transaction_orders_an_index_write_like_separate_commands(cluster, steps, expected, is_indexed):
+def test_transaction_orders_an_index_write_like_separate_commands(cluster, steps, is_logged_in, is_indexed):
     with cluster.nodes[0].connect() as client:
         for is_transaction in (False, True):
-            users = {source: f"{source}-{uuid.uuid4()}" for source in ("index", "content")}
-            index = f"spring:session:index:{PRINCIPAL_INDEX}:{users['index']}"
-            key, _ = log_in_with_index(client, users["index"] if is_indexed else "another")
-            if not is_indexed:
-                client("HDEL", key, LOGIN[0])
-                client("HSET", key, *LOGIN)
+            indexed_user, saved_user = (uuid.uuid4().hex for _ in range(2))
+            index = f"spring:session:index:{PRINCIPAL_INDEX}:{indexed_user}"
+            key = new_key()
+            client("HMSET", key, TIMEOUT, 1_800, *LOGIN)
+            if is_indexed:
+                client("SADD", index, key.rpartition(":")[2])
             commands = []
             for step in steps.split():
                 new_id = new_key()
@@ -246,16 +247,16 @@ def test_transaction_orders_an_index_write_like_separate_commands(cluster, steps
                     "add": ["SADD", index, key.rpartition(":")[2]],
                     "remove": ["HDEL", key, LOGIN[0]],
                     "clear": ["HSET", key, LOGIN[0], ""],
-                    "save": ["HSET", key, LOGIN[0], LOGIN[1].replace(b"ada", users["content"].encode())],
+                    "save": ["HSET", key, LOGIN[0], LOGIN[1].decode().replace("ada", saved_user)],
                     "rename": ["RENAME", key, new_id],
                 }[step]
                 commands.append(command)
                 key = new_id if step == "rename" else key
             for command in [["MULTI"], *commands, ["EXEC"]] if is_transaction else commands:
-                client.text(*(it.decode() if isinstance(it, bytes) else it for it in command))
-            for source, user in users.items():
+                assert not isinstance(client(*command), Error)
+            for user, count in [(indexed_user, int(is_logged_in)), (saved_user, 0)]:
                 report = cluster.cli("principal", "logout", user, "--namespace=redis")
-                assert report.startswith("1 session ended" if source == expected else "0 sessions"), is_transaction
+                assert report.startswith(f"{count} session"), f"{is_transaction=}"
 
 
 @pytest.mark.parametrize("policy", [[], ["--refuse"]], ids=["evict", "refuse"])

@@ -184,17 +184,19 @@ def test_redis_logouts_of_uncached_sessions_outlast_a_stall(binaries, tmp_path, 
 
 def test_redis_logout_ends_renamed_keys_during_a_stall(binaries, tmp_path):
     """The session lists are uncached, and no key's marker may wait for the list of another."""
-    with Cluster(binaries, tmp_path, eu=1, us=1) as cluster:
+    with Cluster(binaries, tmp_path, eu=3, us=1) as cluster:
         hosts = Region(cluster).hosts
-        frozen, remote = cluster.start(with_wan=True).nodes
+        *frozen, remote = cluster.start(with_wan=True).nodes
         keys = [f"sess:{number:032}" for number in range(12)]
         renamed = [f"sess:{number:032}" for number in range(12, 24)]
-        with frozen.connect() as client:
+        with frozen[0].connect() as client:
             for key in keys:
                 client.text("SET", key, json.dumps({"cookie": {}, "passport": {"user": key}}), "EX", 3_600)
-        restart_with_empty_caches(cluster, binaries, [frozen])
-        with frozen.connect() as near, remote.connect() as far:
-            assert all(near.text("GET", key) for key in keys)
+        restart_with_empty_caches(cluster, binaries, frozen)
+        for node in cluster.nodes:
+            with node.connect() as client:
+                assert all(client.text("GET", key) for key in keys)
+        with frozen[0].connect() as near, remote.connect() as far:
             with cluster.wan.partitioned():
                 set_disks(hosts, Disk.FROZEN)
                 assert near("DEL", *keys) == len(keys)
