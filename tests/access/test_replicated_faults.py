@@ -1,10 +1,23 @@
 """Access rules through network partitions, crashes and membership changes."""
 
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+
+import pytest
 
 from tests.access.rules import SMALL, command, key_id, outcome, outcomes, stores_stale_save
 from tests.support.cluster import Cluster
 from tests.support.polling import wait_until
+from tests.support.protos import GrpcClient
+
+ACCESS = "sojourn.access.v1.AccessService"
+ENDED_SUBJECTS_MAX = 500
+
+
+@pytest.fixture(scope="module")
+def two_regions(binaries, directory):
+    with Cluster(binaries, directory, eu=1, us=1) as cluster:
+        yield cluster.start(SMALL + "replication.reconnect_ms_max = 500\n", with_wan=True)
 
 
 def start_and_probe(node, binaries, keys):
@@ -73,6 +86,48 @@ def test_revocations_during_a_partition_reach_every_node(binaries, tmp_path):
         # A change that has seen the conflict resolves it.
         command(cluster, "us", "access", "set", "blog", "--grant=app:shop", "--wait=all")
         assert outcomes(cluster.nodes, blog) == {"OK"}
+
+
+def test_starting_node_checks_no_key_until_it_has_the_rules(two_regions, binaries):
+    cluster = two_regions
+    _, us = cluster.nodes
+    key = command(cluster, "eu", "api-key", "create", "shop", "--wait=all")["key"]
+    assert outcome(us, key) == "OK"
+    us.kill()
+    command(cluster, "eu", "api-key", "revoke", key_id(key), timeout="1s")
+    # A starting node gives up on its peers after this time, and serves without them.
+    us.config.write_text(us.config.read_text().replace("reconnect_ms_max = 500", "reconnect_ms_max = 60000"))
+    with cluster.wan.partitioned():
+        us.start(binaries)
+        wait_until("the port is open", lambda: outcome(us, key), ignore=(OSError,))
+        # Without the wait, the node would admit the first key, and know that the second is invalid.
+        assert [outcome(us, it) for it in (key, f"{key}x")] == ["NOT_READY", "NOT_READY"]
+    seen = set()
+    wait_until("the node rejects the key", lambda: seen.add(outcome(us, key)) or "BAD_API_KEY" in seen, interval=0.001)
+    assert "OK" not in seen
+    cluster.settle()
+
+
+def test_oldest_key_revocation_is_pruned_only_after_a_network_partition(two_regions):
+    cluster = two_regions
+    eu, _ = cluster.nodes
+    oldest = key_id(command(cluster, "eu", "api-key", "create", "shop")["key"])
+    command(cluster, "eu", "api-key", "revoke", oldest)
+
+    def survives_resets(*clients, timeout=20):
+        """A reset client counts toward the same limit as a revoked key, and takes one request instead of two."""
+        with closing(GrpcClient(eu.grpc_port, cluster.certificates)) as operator, ThreadPoolExecutor(32) as pool:
+            requests = ({"client": client, "reset": True} for client in clients)
+            list(pool.map(lambda request: operator(f"{ACCESS}/SetGrants", request, timeout), requests))
+            return oldest in {key["id"] for key in operator(f"{ACCESS}/ListApiKeys", {})["keys"]}
+
+    # During the partition, each of these changes would wait for its deadline.
+    assert survives_resets(*(f"client{number}" for number in range(ENDED_SUBJECTS_MAX - 1)))
+    with cluster.wan.partitioned():
+        # After a restart, the other region counts as lagging immediately.
+        eu.restart()
+        assert survives_resets("excess", timeout=2)
+    wait_until("a change prunes the revocation", lambda: not survives_resets("excess"))
 
 
 def test_frozen_node_blocks_no_revocation(binaries, tmp_path):
