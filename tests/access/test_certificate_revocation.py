@@ -28,6 +28,7 @@ from tests.support.protos import CLUSTER, SESSIONS, GrpcClient
 
 EXPORT = "sojourn.access.v1.AccessService/ExportAccessRules"
 GET_REVOCATIONS = "sojourn.replication.v1.RevocationService/GetRevocations"
+SET_LOG_FILTER = f"{CLUSTER}/SetLogFilter"
 
 
 def revoke(cluster, *words, **options):
@@ -153,6 +154,10 @@ def test_absent_and_drained_nodes_enforce_a_revocation(binaries, tmp_path):
         stolen = copy_credentials(drained, tmp_path / "stolen")
         cluster.cli("node", "drain", drained.name, "--yes")
         assert outcome(drained, application) == "OK"
+        run(binaries / "sojourn", "prepare", cluster.data, "--client", "retired")
+        retired = cluster.data / "clients/retired"
+        assert outcome(drained, retired, SET_LOG_FILTER) == "OK"
+        command(cluster, "eu", "access", "revoke", "retired")
         absent.stop()
         revoke(cluster, "--file", application / "client.pem", timeout="1s")
         wait_until("the drained node has the revocation", lambda: outcome(drained, application) == REVOKED)
@@ -164,10 +169,17 @@ def test_absent_and_drained_nodes_enforce_a_revocation(binaries, tmp_path):
                 node.start(binaries)
                 wait_until("the node serves", lambda node=node: outcome(node, cluster.certificates) == "OK")
                 assert outcome(node, application) == REVOKED, node.name
+                if node is drained:
+                    # It stores no grants, and has no peer to ask for them.
+                    with closing(GrpcClient(drained.grpc_port, retired)) as client:
+                        for method in (SET_LOG_FILTER, f"{CLUSTER}/ChangeNodes"):
+                            with pytest.raises(grpc.RpcError, match="UNAVAILABLE"):
+                                client(method, {})
             with closing(GrpcClient(absent.grpc_port, cluster.certificates)) as operator:
                 wait_until("the node republishes it", lambda: operator(EXPORT, {})["data"], ignore=(grpc.RpcError,))
         for node in (first, absent):
             node.wait_until_ready()
+        wait_until("it has the grants", lambda: "not been granted" in outcome(drained, retired, SET_LOG_FILTER))
 
         removal = run_combined(*cluster.command, "node", "remove", drained.name, "--yes")
         assert f"`sojourn certificate revoke --node {drained.name}`" in removal
