@@ -99,6 +99,15 @@ def test_recreated_key_has_a_higher_generation(cluster):
     assert events[0]["generation"] <= events[1]["generation"] < events[2]["generation"]
 
 
+def test_anonymous_creation_names_no_later_user(cluster):
+    consumer = Consumer(cluster, "anonymous").paused()
+    session = cluster.call("eu", "Create")["sessionId"]
+    cluster.call("eu", "Update", sessionId=session, changes={"setAuth": {"principal": "kim"}})
+    key = base64.b64decode(cluster.call("eu", "Get", sessionId=session)["session"]["feedKey"]).hex()
+    events = [event for event in consumer.catch_up("changed", [key]).events() if event["key"] == key]
+    assert [(event["event"], event["principal"]) for event in events] == [("created", None), ("changed", "kim")]
+
+
 def test_expiry_is_reported_although_the_key_was_written_again(cluster):
     consumer = Consumer(cluster, "reused").paused()
     with cluster.nodes[0].connect() as redis:
