@@ -105,6 +105,13 @@ async function endsSessions(browser, url, size, scheme) {
   await expectTexts(page, "#logouts small", Array(3).fill("All regions have confirmed."));
   assert.deepEqual(await states(), ["console", ...Array(4).fill("everywhere")]);
   await expectTexts(page, ".sessions strong", ["Ended in the console", ...Array(4).fill("Global logout")]);
+  assert.deepEqual(await texts(page, "#logouts strong.warn"), []);
+
+  await activate(page, "[data-namespace=wiki] .bar .danger");
+  await page.waitForSelector("#end-dialog[open]");
+  await activate(page, "#end-dialog .main");
+  await expectTexts(page, "#logouts small", Array(4).fill("All regions have confirmed."));
+  assert.match((await texts(page, "#logouts strong.warn")).join(), /^No active session was found/);
 
   for (const response of responses) {
     assert.match(response.url().slice(url.length), /^console\/[a-z-]+$/);
