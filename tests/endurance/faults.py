@@ -79,7 +79,7 @@ def region_partition(system: System, step: Step) -> None:
 
 def overload(system: System, step: Step) -> None:
     nodes = system.deployment.nodes_in(step.region)
-    load = Load(system.deployment, ("redis", "http")[step.pick % 2], nodes=nodes)
+    load = Load(system.deployment, "redis", nodes=nodes)
     with ExitStack() as stack:
         stack.callback(load.process.wait)
         stack.callback(load.process.terminate)

@@ -58,6 +58,8 @@ class Lanes:
             return
         deployment = self.system.deployment
         with deployment.region_locks[step.region]:
+            if self.system.is_stopping.is_set():
+                return
             with self._recording(step, self.faults):
                 FAULTS[step.name](self.system, step)
             for node in deployment.nodes_in(step.region):

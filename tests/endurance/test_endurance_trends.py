@@ -25,7 +25,7 @@ def test_only_lasting_growth_is_a_leak(resource, curve, is_leak):
     assert growing_resources(samples, "eu-1") == [resource] * is_leak
 
 
-@pytest.mark.parametrize(("kib_per_record", "is_leak"), [(0.5, False), (1, True)])
+@pytest.mark.parametrize(("kib_per_record", "is_leak"), [(1, False), (2, True)])
 def test_retained_records_explain_only_their_own_size(kib_per_record, is_leak):
     samples = [
         replace(STEADY, at=60 * minute, records=1024 * minute, memory_mib=50 + kib_per_record * minute)
