@@ -5,7 +5,8 @@ FROM rust:1-bookworm AS files
 WORKDIR /source
 COPY . .
 # Git reads the commit only from a repository that has this directory.
-RUN mkdir -p .git/objects && cargo build --profile dist --locked --bins && deploy/container/files target/dist /
+RUN mkdir -p .git/objects && cargo build --profile dist --locked -p sojourn_cli -p sojourn_node \
+    && deploy/container/files target/dist /
 
 # deploy/container/build replaces the stage above with prebuilt binaries.
 FROM scratch AS base
