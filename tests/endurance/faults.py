@@ -74,7 +74,11 @@ def region_partition(system: System, step: Step) -> None:
     hosts = system.deployment.hosts.values()
     inside = [host for host in hosts if host.node.region == step.region]
     with network.split(inside, [host for host in hosts if host not in inside]):
+        for visitor in system.visitors:
+            visitor.partitioned_region = step.region
         _hold(system, step)
+        for visitor in system.visitors:
+            visitor.partitioned_region = ""
 
 
 def overload(system: System, step: Step) -> None:

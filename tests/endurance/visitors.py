@@ -16,6 +16,7 @@ USERS_PER_VISITOR = 4
 PAUSE_S = 0.8
 TRAVEL_SHARE = 0.25
 RECENT_COOKIES = 5
+RACE_WEIGHT_IN_PARTITION = 6
 
 # Django's users are numbers.
 _user_numbers = itertools.count(1_000_000)
@@ -34,6 +35,8 @@ class Visitor:
         self.browsers = deque[Browser]()
         self.old_cookies: list[Browser] = []
         self.shares_cookies = False
+        # On loopback, two regions rarely both accept their side of a race unless a network partition separates them.
+        self.partitioned_region = ""
         self.lock = threading.Lock()
 
     def step(self) -> None:
@@ -49,9 +52,11 @@ class Visitor:
                 browser.region = self.random.choice(REGIONS)
             weights = {self._read: 25, self._write: 30, self._replay: 3}
             if not self.is_loyal:
-                weights |= {self._replay: 40, self._log_out: 3, self._log_out_during_write: 2, self._renew: 3}
-                weights |= {self._switch_user: 2, self._log_out_during_renewal: 1, self._log_out_everywhere: 1}
-                weights |= {self._abandon: 1, self._log_in_twice: 2 * self.shares_cookies}
+                weights |= {self._replay: 40, self._log_out: 3, self._renew: 3, self._switch_user: 2}
+                weights |= {self._log_out_everywhere: 1, self._abandon: 1}
+                race = RACE_WEIGHT_IN_PARTITION if self.partitioned_region else 1
+                weights |= {self._log_out_during_write: 2 * race, self._log_out_during_renewal: race}
+                weights |= {self._log_in_twice: 2 * race if self.shares_cookies else 0}
             self.random.choices(list(weights), list(weights.values()))[0](browser)
 
     def erase_user(self) -> str | None:
@@ -71,7 +76,9 @@ class Visitor:
         return Browser(self.site, self.random.choice(REGIONS), self.web.clock.now())
 
     def _copy_elsewhere(self, browser: Browser) -> Browser:
-        return browser.copy(self.random.choice(REGIONS))
+        if self.partitioned_region in ("", browser.region):
+            return browser.copy(self.random.choice(REGIONS))
+        return browser.copy(self.partitioned_region)
 
     def _arrive(self) -> None:
         browser = self._new_browser()
@@ -91,18 +98,22 @@ class Visitor:
         self.browsers.appendleft(browser)
         if self.old_cookies:
             candidates = self.random.choice([self.old_cookies, self.old_cookies[-RECENT_COOKIES:]])
-            thief = self._copy_elsewhere(self.random.choice(candidates))
+            thief = self.random.choice(candidates).copy(self.random.choice(REGIONS))
             self.web.send(thief, self.random.choice([Action.READ, Action.WRITE]))
 
     def _abandon(self, browser: Browser) -> None:
         """The session is left to expire."""
 
     def _log_in(self, browser: Browser, user: str) -> None:
-        if browser.grant is not None:
-            self.old_cookies.append(browser.copy())
+        previous = browser.copy()
+        if previous.grant is not None:
+            self.old_cookies.append(previous)
         if self.web.send(browser, Action.LOGIN, user)[0].is_grant:
             # The redirect after a login
             self._read(browser)
+        else:
+            # A failed response may have a new cookie, which the history would attribute to the previous login.
+            browser.cookies = dict(previous.cookies)
 
     def _renew(self, browser: Browser) -> None:
         self._log_in(browser, browser.user)
@@ -127,6 +138,8 @@ class Visitor:
         copy = self._copy_elsewhere(browser)
         user = self.random.choice(self.users)
         _concurrently(lambda: self._log_in(copy, user), lambda: self._renew(browser))
+        for traveler in (copy.copy(browser.region), browser.copy(copy.region)):
+            self.web.send(traveler, Action.READ)
 
     def _log_out_everywhere(self, browser: Browser) -> None:
         self.browsers.append(browser)
