@@ -13,7 +13,7 @@ jobs:
     # The engines need cgroups v1, and a skipped step fails this job. Set the repository variable FULL_RUNNER to the
     # label of a runner that has them.
     runs-on: ${{ vars.FULL_RUNNER || 'ubuntu-24.04' }}
-    timeout-minutes: 180
+    timeout-minutes: 360
     container:
       image: rust:1.95-bookworm
       options: --privileged
