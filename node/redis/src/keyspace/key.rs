@@ -96,8 +96,8 @@ pub(super) struct PendingKeyChanges {
 
 /// Records that a transaction has added a session to a user's index.
 pub(super) struct IndexListing {
-    /// `None` if a later command has removed the user from the session.
-    pub(super) user: Option<String>,
+    /// Empty if a later command has removed the user from the session.
+    pub(super) user: String,
     pub(super) is_imported: bool,
 }
 
@@ -328,7 +328,7 @@ impl<'r> KeyInTransaction<'r> {
         if self.content.as_ref().is_none_or(is_anonymous_spring_session) {
             self.pending_changes.has_user_left = true;
             if let Some(listing) = &mut self.pending_changes.index_listing {
-                listing.user = None;
+                listing.user.clear();
             }
         }
     }

@@ -113,7 +113,7 @@ impl Transaction<'_> {
         let Ok(user) = str::from_utf8(user) else { return };
         for member in members {
             let session = self.key_mut(&session_name(namespace, member.as_ref()));
-            let listing = || Box::new(IndexListing { user: Some(user.to_owned()), is_imported });
+            let listing = || Box::new(IndexListing { user: user.to_owned(), is_imported });
             session.pending_changes.index_listing = session.exists().then(listing);
         }
     }
@@ -137,8 +137,8 @@ impl Transaction<'_> {
             if library != Some(SessionLibrary::Spring) || key.stored_state.is_logged_out_spring_session {
                 continue;
             }
-            let is_current = user.as_deref() == Some(key.stored_state.principal) && has_indexed_login(key);
-            let user = user.filter(|_| !is_current && !rules.has_configured_user_paths(key.name));
+            let is_current = key.stored_state.principal == user && has_indexed_login(key);
+            let user = Some(user).filter(|_| !is_current && !rules.has_configured_user_paths(key.name));
             key.pending_changes.is_indexed =
                 user.is_some() || !key.stored_state.storage_flags.stores_key_name;
             key.pending_changes.is_imported |= is_imported && user.is_some();
@@ -152,7 +152,10 @@ impl Transaction<'_> {
         let is_login = |key: &&KeyInTransaction<'_>| {
             let changes = &key.pending_changes;
             !changes.is_imported
-                && changes.indexed_user.as_ref().is_some_and(|user| user != key.stored_state.principal)
+                && changes
+                    .indexed_user
+                    .as_ref()
+                    .is_some_and(|user| !user.is_empty() && user != key.stored_state.principal)
         };
         self.keys.iter().filter(is_login).map(|key| Bytes::copy_from_slice(key.name)).collect()
     }
