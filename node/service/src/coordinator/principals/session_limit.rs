@@ -26,7 +26,7 @@ enum Usage {
     /// It may be in use in an unreachable region, but the alternative is to evict a session that is known to be valid.
     Inactive,
     Active,
-    /// A login that may still be rejected, and that evicts for itself otherwise.
+    /// A login that is not known to have taken effect. If it has, the check after its arrival counts it.
     Uncounted,
 }
 
@@ -207,8 +207,8 @@ impl Principals<'_> {
         listed.sort_by_key(|entry| restored.contains(&entry.key));
         let classify = |key, state: &EntryState| match state {
             EntryState::Missing | EntryState::InFlight if restored.contains(&key) => Usage::Inactive,
-            EntryState::Missing => Usage::Active,
-            EntryState::InFlight => Usage::Uncounted,
+            // The entry may also be that of a rejected login, which must not displace a valid session.
+            EntryState::Missing | EntryState::InFlight => Usage::Uncounted,
             state => Usage::of(state),
         };
         let excess =
