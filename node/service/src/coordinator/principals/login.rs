@@ -4,8 +4,9 @@ use sojourn_base::status::Failure;
 use sojourn_model::command::Command;
 use sojourn_model::directory::provider_logout::written_claims;
 use sojourn_model::directory::{Principal, SessionListEntry};
-use sojourn_model::session::{Key, SessionView, VersionVector};
-use sojourn_storage::engine::Record;
+use sojourn_model::session::{Key, VersionVector};
+use sojourn_model::step::SessionCommandError;
+use sojourn_storage::engine::EngineError;
 
 use super::list_records::ListPlace;
 use super::{PrincipalDataToLoad, PrincipalName};
@@ -77,23 +78,15 @@ impl Principals<'_> {
             // If other requests rejected this name, a global logout of the principal would be impossible.
             check_principal(name)?;
         }
-        let policy = self.coordinator.policies().load_policy(&login.namespace).await?;
-        // Listing may evict the principal's idle sessions, so first check that the engine would accept the
-        // write. A login to an ended session must not store the device of a user who was erased.
-        let has_ended = |record: Record| {
-            SessionView::open(&record.state, &self.coordinator.decode_limits).is_ok_and(|it| it.has_ended())
-        };
-        if (policy.sessions_max() > 0
-            || !login.execute_options.is_new_key
-                && self.engine.read(login.target_session.key).await.ok().flatten().is_some_and(has_ended))
-            && let Err(error) = self
-                .engine
-                .dry_run_command(login.target_session.key, &login.command, &login.execute_options)
-                .await
-        {
-            return Err(self.coordinator.handle_rejected_write(login.target_session, error).await);
-        }
         let key = login.target_session.key;
+        // A rejected login must change nothing, but listing stores its device and may evict idle sessions.
+        match self.engine.dry_run_command(key, &login.command, &login.execute_options).await {
+            // The commit fetches the rest of the record.
+            Ok(()) | Err(EngineError::Refused(SessionCommandError::Partial)) => {}
+            Err(error) => {
+                return Err(self.coordinator.handle_rejected_write(login.target_session, error).await);
+            }
+        }
         let claims: Vec<_> = login.command.changes().into_iter().flat_map(written_claims).collect();
         for (claim, value) in claims {
             let logouts = self.coordinator.principals_and_policies.provider_logout_locator(

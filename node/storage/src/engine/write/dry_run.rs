@@ -24,7 +24,7 @@ impl Engine {
         command: &Command,
         options: &ExecuteOptions,
     ) -> Result<(), EngineError> {
-        let record = self.read(key).await?;
+        let record = if options.is_new_key { None } else { self.read(key).await? };
         let shared = &self.shared;
         let now_ms = self.trusted_wall_ms()?;
         let (partition, cell) = shared.partition_cell_for_key(&key)?;
