@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.adoption.api import REVOKED, SWITCHED_AT_MS, login, new_id, summarize, wait_until_all_show
+from tests.adoption.api import REVOKED, SWITCHED_AT_MS, Api, login, new_id, summarize, wait_until_all_show
+from tests.support.cluster import Cluster
 from tests.support.node_package import CONNECT_REDIS, EXPRESS
 from tests.support.nodejs import copy_scripts
 from tests.support.polling import wait_until
@@ -59,6 +60,18 @@ def test_rejected_redis_login_evicts_nothing(region, tmp_path):
     # A request that was in flight saves the evicted session again.
     assert save(region[2], first) == "OK"
     assert wait_until_only_one_exists(region, [first, second]) == second
+
+
+def test_rejected_login_stores_nothing_without_a_limit_either(binaries, tmp_path):
+    with Cluster(binaries, tmp_path, eu=1) as cluster:
+        (node,) = cluster.start().nodes
+        api = Api(cluster, node)
+        records = node.metric("sojourn_records ")
+        for number in range(20):
+            response = api.attempt("Create", idleTimeoutMs=1, changes=login(f"user{number}"))
+            assert summarize(response) == "INVALID_FIELD"
+        # The node may still be writing a few records of its own.
+        assert node.metric("sojourn_records ") < records + 10
 
 
 def test_simultaneous_redis_logins_leave_one_session(region):

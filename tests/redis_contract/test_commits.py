@@ -10,7 +10,9 @@ from threading import Event
 import pytest
 
 from tests.support.cluster import Cluster
+from tests.support.polling import wait_until
 from tests.support.resp import Error
+from tests.support.shim import Shim
 from tests.support.wan import Wan
 
 # The timeout leaves a busy machine enough time for the large transaction.
@@ -120,13 +122,34 @@ def test_transaction_may_reuse_the_place_of_a_session_that_it_overwrites(limited
         assert client("MGET", second, third) == [value.encode()] * 2
 
 
+def count_keys(node, *keys):
+    """Waits for the node, which stops serving briefly after a jump of its clock."""
+    replies = []
+
+    def has_counted():
+        with node.connect() as client:
+            replies.append(client("EXISTS", *keys))
+        return not isinstance(replies[-1], Error)
+
+    wait_until("the node serves", has_counted, ignore=(ConnectionError,))
+    return replies[-1]
+
+
 def test_login_that_conflicts_at_another_owner_evicts_nothing(binaries, stack, tmp_path):
-    cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=3, us=1)).start(with_wan=True)
+    cluster = stack.enter_context(Cluster(binaries, tmp_path, eu=3, us=1))
+    cluster.configure(with_wan=True)
+    clock = Shim(tmp_path / "clock")
+    for node in cluster.nodes:
+        node.launcher = clock.launcher
+        node.start(binaries)
+    for node in cluster.nodes:
+        node.wait_until_ready()
+    cluster.settle()
     cluster.cli("policy", "set", "redis", "--sessions-max", "1", "--consistency", "all")
     client, remote = (stack.enter_context(cluster.node_in(region).connect()) for region in ("eu", "us"))
     # Locks do not stop another region's write, which arrives between the check of `WATCH` and the commit.
     delay = ("EVAL", "for _ = 1, 4000000 do end", 0)
-    rejected_count = 0
+    survivors = []
     for _ in range(8):
         (first, second, watched), value = new_logins(3)
         assert client.pipeline([("SET", first, value), ("WATCH", watched)]) == ["OK", "OK"]
@@ -135,8 +158,15 @@ def test_login_that_conflicts_at_another_owner_evicts_nothing(binaries, stack, t
         assert remote("SET", watched, "changed") == "OK"
         is_rejected = client.read() != [None, "OK"]
         assert [client("EXISTS", key) for key in (first, second)] == ([1, 0] if is_rejected else [0, 1])
-        rejected_count += is_rejected
-    assert rejected_count > 0
+        if is_rejected:
+            survivors.append(first)
+    assert survivors
+    # After a minute, the rejected logins' list entries no longer count as in flight.
+    cluster.settle()
+    assert client("SET", "minute", 1, "EX", 65) == "OK"
+    clock.set_clock_offset(70)
+    for node in cluster.nodes:
+        assert [count_keys(node, "minute"), count_keys(node, *survivors)] == [0, len(survivors)]
 
 
 @pytest.mark.parametrize("key_count", [1, 2], ids=["direct", "staged"])
