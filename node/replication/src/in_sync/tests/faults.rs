@@ -268,7 +268,7 @@ fn busy_nodes_that_are_late_in_turn_evict_nobody() {
     for size in [3, 5] {
         let mut region = busy_region(size);
         for late in [1, 2].into_iter().cycle().take(40) {
-            run_with_delays(&mut region, 600, |from, _| if from == late { 600 } else { 0 });
+            run_with_delays(&mut region, 750, |from, _| if from == late { 750 } else { 0 });
             run(&mut region, 50);
         }
         assert!(region.nodes.iter().all(|node| node.machine.status().evictions_total == 0), "{size} nodes");
