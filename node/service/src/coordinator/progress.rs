@@ -165,7 +165,7 @@ impl LoadedRecords {
     }
 }
 
-/// The results of one request's [`PendingEnding`]s.
+/// The results of one request's pending endings.
 #[derive(Default)]
 pub(super) struct EndingProgress {
     pub(super) tombstone: WaitResult,
