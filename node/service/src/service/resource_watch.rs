@@ -1,4 +1,4 @@
-//! Tells the growth guard about the disk and memory usage of this node and its region.
+//! Reports the disk and memory usage of this node and its region to the growth guard.
 
 use std::sync::Arc;
 use std::time::Duration;
