@@ -48,7 +48,7 @@ async fn token_covers_writes_merged_ahead_of_log() {
 
 #[tokio::test]
 async fn repair_adds_lost_writes_only_to_the_tokens_of_changed_records() {
-    for (changed_count, is_tracked_as_a_whole) in [(1, false), (64, false), (65, true)] {
+    for changed_count in [1, 64, 99] {
         let (one, two) = (TestNode::new(1), TestNode::new(2));
         let (from, to) = (one.open(), two.open());
         let mut states = Vec::new();
@@ -64,10 +64,7 @@ async fn repair_adds_lost_writes_only_to_the_tokens_of_changed_records() {
             assert_eq!(to.read(key(number)).await.unwrap().unwrap().vector, seen);
         }
         let token = run_command(&to, 100, create_command()).await.unwrap().vector;
-        assert_eq!(
-            to.wait_for_writes(&key(100), &token, Duration::ZERO).await.is_err(),
-            is_tracked_as_a_whole
-        );
+        assert_eq!(to.wait_for_writes(&key(100), &token, Duration::ZERO).await, Ok(()));
     }
 }
 

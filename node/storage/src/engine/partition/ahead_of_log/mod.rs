@@ -9,6 +9,7 @@
 //! uses no clock, randomness or I/O.
 
 mod awaited;
+mod key_filter;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,14 +20,15 @@ use sojourn_model::session::{Key, VersionVector};
 
 use crate::engine::codec::{ByteReader, MalformedDataError, put_number, put_version_vector};
 use awaited::{AwaitedLogEntries, OverdueLogEntries};
+use key_filter::KeyFilter;
 
 /// The maximum number of records per partition that are waiting for log entries. A record waits when it was
 /// copied from a peer before the log entries of its writes arrived. At the limit, the wait that would time
 /// out first is abandoned.
 const TRACKED_RECORDS_AHEAD_OF_LOG_MAX: usize = 1_024;
 
-/// While a partition tracks fewer records than this, a transfer tracks each record that it changes. A larger transfer
-/// is tracked as a whole.
+/// While a partition tracks fewer records than this, a transfer tracks each record that it changes. The further
+/// records share one entry.
 const TRANSFERRED_RECORDS_TRACKED_MAX: usize = 64;
 
 /// How long a node waits for the log entry of a write that it has received only as part of a copied record. A
@@ -47,8 +49,10 @@ const LOG_ENTRY_WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 pub(in crate::engine) struct WritesReceivedAheadOfLog {
     awaited_entries_by_record_key: BTreeMap<Key, AwaitedLogEntries>,
     /// The log entries that have yet to arrive for writes that a peer may have included in its copy of the
-    /// whole partition. Any record may contain those writes.
+    /// whole partition.
     entries_awaited_for_partition_copy: Option<AwaitedLogEntries>,
+    /// The records that may contain those writes. It is not persisted, so after a restart, any record may.
+    records_in_partition_copy: Option<KeyFilter>,
     entries_no_longer_awaited: OverdueLogEntries,
 }
 
@@ -98,12 +102,13 @@ impl WritesReceivedAheadOfLog {
         if self.awaited_entries_by_record_key.len() < TRANSFERRED_RECORDS_TRACKED_MAX {
             self.track_writes_copied_from_peer(key, (&VersionVector::new(), possible_writes), received, now);
         } else {
-            self.track_writes_in_any_record(possible_writes, received, now);
+            self.track_writes_in_partition_copy(key, possible_writes, received, now);
         }
     }
 
-    fn track_writes_in_any_record(
+    fn track_writes_in_partition_copy(
         &mut self,
+        key: Key,
         possible_writes: &VersionVector,
         received: &VersionVector,
         now: Duration,
@@ -111,6 +116,10 @@ impl WritesReceivedAheadOfLog {
         self.prune_transfer_writes_ahead_of_log(received, now);
         let ahead = self.entries_no_longer_awaited.writes_worth_waiting_for(possible_writes, received);
         if !ahead.dots.is_empty() {
+            if self.entries_awaited_for_partition_copy.is_none() {
+                self.records_in_partition_copy = Some(KeyFilter::new());
+            }
+            self.records_in_partition_copy.iter_mut().for_each(|records| records.insert(&key));
             self.entries_awaited_for_partition_copy.get_or_insert_default().start_awaiting_entries(
                 &VersionVector::new(),
                 &ahead,
@@ -148,13 +157,13 @@ impl WritesReceivedAheadOfLog {
         self.entries_awaited_for_partition_copy.take_if(|ahead| {
             !ahead.retain_entries_still_awaited(received, now, &mut self.entries_no_longer_awaited)
         });
+        self.records_in_partition_copy.take_if(|_| self.entries_awaited_for_partition_copy.is_none());
     }
 
     /// Stops waiting for log entries that have arrived or timed out. A node waits for a log entry after it
     /// has received the entry's write inside a peer's copy of a record.
     ///
-    /// Checks the waits for the record at `key`, and also those from a transfer of the whole partition, whose
-    /// writes may be in any record.
+    /// Checks the waits for the record at `key`, and also those from a transfer of the whole partition.
     fn prune_record_writes_ahead_of_log(&mut self, key: &Key, received: &VersionVector, now: Duration) {
         self.prune_transfer_writes_ahead_of_log(received, now);
         let ahead = self.awaited_entries_by_record_key.get_mut(key);
@@ -182,8 +191,10 @@ impl WritesReceivedAheadOfLog {
         }
         let now = now();
         self.prune_record_writes_ahead_of_log(key, received, now);
-        let ahead =
-            self.entries_awaited_for_partition_copy.iter().chain(self.awaited_entries_by_record_key.get(key));
+        let may_be_copied =
+            |_: &_| self.records_in_partition_copy.as_ref().is_none_or(|it| it.may_contain(key));
+        let copied = self.entries_awaited_for_partition_copy.iter().filter(may_be_copied);
+        let ahead = copied.chain(self.awaited_entries_by_record_key.get(key));
         ahead.for_each(|ahead| vector.merge(ahead.vector_of_still_awaited_entries(received, now)));
     }
 

@@ -98,7 +98,7 @@ fn encoding_keeps_only_awaited_writes() {
     let late = vector(&[(1, 2), (2, 9)]);
     ahead.track_writes_copied_from_peer(key(1), (&early, &late), &received, Duration::ZERO);
     ahead.track_writes_copied_from_peer(key(2), (&early, &early), &received, Duration::ZERO);
-    ahead.track_writes_in_any_record(&vector(&[(3, 1)]), &received, Duration::ZERO);
+    ahead.track_writes_in_partition_copy(key(1), &vector(&[(3, 1)]), &received, Duration::ZERO);
     let restored = |received: &VersionVector, now: Duration| {
         let mut bytes = Vec::new();
         ahead.encode(received, now, &mut bytes);
@@ -133,11 +133,11 @@ fn encoding_keeps_only_awaited_writes() {
 }
 
 #[test]
-fn transfer_writes_apply_to_every_record() {
+fn transfer_writes_are_awaited_until_the_timeout() {
     let mut ahead = WritesReceivedAheadOfLog::default();
     let received = vector(&[(1, 2)]);
-    ahead.track_writes_in_any_record(&vector(&[(1, 4)]), &received, Duration::ZERO);
-    ahead.track_writes_in_any_record(&vector(&[(1, 3), (2, 1)]), &received, Duration::ZERO);
+    ahead.track_writes_in_partition_copy(key(1), &vector(&[(1, 4)]), &received, Duration::ZERO);
+    ahead.track_writes_in_partition_copy(key(1), &vector(&[(1, 3), (2, 1)]), &received, Duration::ZERO);
     let all = vector(&[(1, 4), (2, 1)]);
     assert_eq!(visible_writes(&mut ahead, &received, LOG_ENTRY_WAIT_TIMEOUT / 2), all);
     assert_eq!(
@@ -167,7 +167,7 @@ fn repeated_merges_do_not_extend_the_timeout() {
         let merge_and_read = |ahead: &mut WritesReceivedAheadOfLog, second_origin_seq: u64, now: Duration| {
             let all = vector(&[(1, 4), (2, second_origin_seq)]);
             match is_transfer {
-                true => ahead.track_writes_in_any_record(&all, &received, now),
+                true => ahead.track_writes_in_partition_copy(key(1), &all, &received, now),
                 false => ahead.track_writes_copied_from_peer(key(1), (&all, &all), &received, now),
             }
             visible_writes(ahead, &received, now)
@@ -211,4 +211,30 @@ fn abandoned_write_is_awaited_again_after_its_origin_advances() {
         LOG_ENTRY_WAIT_TIMEOUT + LOG_ENTRY_WAIT_TIMEOUT / 2,
     );
     assert_eq!(visible_writes(&mut ahead, &received, LOG_ENTRY_WAIT_TIMEOUT * 2), later);
+}
+
+#[test]
+fn large_transfer_spares_other_records_until_a_restart() {
+    let mut ahead = WritesReceivedAheadOfLog::default();
+    let received = vector(&[]);
+    for number in 0..1_000 {
+        ahead.track_writes_in_transferred_record(key(number), &vector(&[(1, 4)]), &received, Duration::ZERO);
+    }
+    let count_affected = |ahead: &mut WritesReceivedAheadOfLog, numbers: std::ops::Range<u16>| {
+        let is_affected = |number: &u16| {
+            let mut token = received.clone();
+            ahead.extend_version_vector_for_record(&key(*number), &mut token, &received, || Duration::ZERO);
+            token != received
+        };
+        numbers.filter(is_affected).count()
+    };
+    assert_eq!(count_affected(&mut ahead, 0..1_000), 1_000);
+    assert!(count_affected(&mut ahead, 1_000..11_000) < 30);
+
+    let mut checkpoint = Vec::new();
+    ahead.encode(&received, Duration::ZERO, &mut checkpoint);
+    let mut restarted = WritesReceivedAheadOfLog::decode(&mut ByteReader::new(checkpoint.into())).unwrap();
+    restarted.reset_arrival_deadlines(Duration::ZERO);
+    restarted.track_writes_in_transferred_record(key(2_000), &vector(&[(1, 5)]), &received, Duration::ZERO);
+    assert_eq!(count_affected(&mut restarted, 0..1_000), 1_000);
 }
