@@ -131,6 +131,24 @@ def test_members_merge_after_a_partition(cluster, before, during):
             assert near.pipeline([["ZREM", key, member], ["ZSCORE", key, member]]) == [1, None]
 
 
+@pytest.mark.parametrize(("remote_change", "count"), [("addition", 1), ("removal", 0)])
+def test_listing_shows_a_key_exactly_if_its_merged_shards_have_a_member(cluster, stack, remote_change, count):
+    near, far = (stack.enter_context(cluster.node_in(region).connect()) for region in ("eu", "us"))
+    for client in (near, far):
+        client("SELECT", 11 + count)
+    assert near("ZADD", "emptied", *scored(range(300), 1)) == 300
+    cluster.settle()
+    with cluster.wan.partitioned():
+        if remote_change == "addition":
+            assert (near("ZREM", "emptied", *range(300)), far("ZADD", "emptied", 1, "new")) == (300, 1)
+        else:
+            assert (near("ZREM", "emptied", *range(150)), far("ZREM", "emptied", *range(150, 300))) == (150, 150)
+    cluster.settle()
+    for client in (near, far):
+        assert client.pipeline([("ZCARD", "emptied"), ("DBSIZE",)]) == [count, count]
+        assert client("KEYS", "*") == [b"emptied"] * count
+
+
 def test_limits(cluster):
     with cluster.nodes[-1].connect() as client:
         assert client("ZADD", "limited", 1, "x" * 1_024) == 1

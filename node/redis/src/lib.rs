@@ -18,6 +18,9 @@
 //!
 //! Start with `connection/mod.rs`, and then read `commands/table.rs`.
 
+// Proving that a transaction's future is `Send` walks every nested future, down to the session's CRDT.
+#![recursion_limit = "256"]
+
 mod address;
 mod channels;
 mod client;

@@ -40,4 +40,5 @@ pub mod support {
 
 pub mod shards {
     pub use crate::shard_fields::*;
+    pub use crate::shard_tree::*;
 }

@@ -28,3 +28,4 @@ pub mod internal;
 mod readiness;
 pub mod service;
 mod shard_fields;
+mod shard_tree;

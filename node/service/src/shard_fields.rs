@@ -13,7 +13,7 @@ pub const BRANCHES_SET: &str = "redis.branches";
 /// The set that marks a shard. Its member is the record key of the Redis key, followed by that record's branch.
 pub const ROOT_LINK_SET: &str = "redis.root";
 
-/// The set that marks a key whose shards are all empty, so that a scan need not read them.
+/// The set that marks a key whose shards were all empty in the writer's region. The change feed reports that as a delete.
 pub const EMPTY_HINT_SET: &str = "redis.empty";
 
 pub(crate) fn is_shard(record: SessionView<'_>) -> Result<bool, DecodeError> {

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::num::FpCategory;
 
 use crate::error::{CommandResult, NOT_AN_INTEGER_ERROR, SYNTAX_ERROR, fail_with_reply};
+use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::Reply;
 
 /// The maximum number of bytes of client input that an error message quotes.
@@ -61,6 +62,14 @@ pub(super) fn parse_scan_cursor(argument: &[u8]) -> CommandResult<u64> {
     };
     let cursor = str::from_utf8(argument).ok().and_then(parse);
     cursor.map_or_else(|| fail_with_reply("ERR invalid cursor"), Ok)
+}
+
+/// Parses the argument of `SELECT`.
+pub(crate) fn parse_database(argument: &[u8]) -> CommandResult<u32> {
+    match u32::try_from(parse_integer(argument)?) {
+        Ok(database) if database < DATABASE_COUNT => Ok(database),
+        _ => fail_with_reply("ERR DB index is out of range"),
+    }
 }
 
 /// The options that follow the cursor of `SCAN`, `HSCAN`, `SSCAN` or `ZSCAN`.

@@ -12,7 +12,7 @@ use crate::keyspace::Transaction;
 use crate::protocol::Reply;
 use crate::script::ScriptExecutionPermit;
 
-/// The maximum number of distinct `KEYS`, `SCAN` and `DBSIZE` calls that the scripts of one transaction may
+/// The maximum number of distinct `KEYS`, `SCAN` and `DBSIZE` calls that one transaction may
 /// make. Each such call causes the transaction to run again.
 const KEY_SCANS_PER_TRANSACTION_MAX: usize = 256;
 /// The maximum number of commands in a transaction that runs directly on an async worker thread. A larger
@@ -28,8 +28,8 @@ pub(crate) struct AtomicBlock<'a> {
 }
 
 impl<'a> AtomicBlock<'a> {
-    /// Skips the commands that use no key, such as `PUBLISH`.
-    pub(crate) fn new(queued: &'a [QueuedCommand]) -> Self {
+    /// Takes key commands, scripts, and commands that list keys.
+    pub(crate) fn new(queued: impl IntoIterator<Item = &'a QueuedCommand>) -> Self {
         let access =
             RedisKeyAccessMode { may_write: false, needs_cross_region_lookup: false, needs_locks: true };
         let mut block = Self { commands: Vec::new(), names: Vec::new(), access };
@@ -46,7 +46,7 @@ impl<'a> AtomicBlock<'a> {
                     block.names.extend(names.iter().map(|name| Bytes::copy_from_slice(name)));
                     block.access.may_write = true;
                 }
-                _ => continue,
+                _ => {}
             }
             block.commands.push((*command, args));
         }
@@ -72,7 +72,7 @@ impl ClientContext {
         let mut runner = TransactionRunner::new(self, permit);
         let mut listings = 0;
         // Each iteration runs the whole transaction. It is repeated after waiting for a script slot, or after
-        // fetching a key listing that a script needs.
+        // fetching a key listing that it needs.
         while listings <= KEY_SCANS_PER_TRANSACTION_MAX {
             let mut lacks_slot = false;
             let run = |keys: &mut Transaction<'_>| {
@@ -107,7 +107,7 @@ impl ClientContext {
             }
         }
         fail_with_reply(format!(
-            "ERR a script may call KEYS, SCAN and DBSIZE at most {KEY_SCANS_PER_TRANSACTION_MAX} times"
+            "ERR a script or transaction may call KEYS, SCAN and DBSIZE at most {KEY_SCANS_PER_TRANSACTION_MAX} times"
         ))
     }
 }

@@ -210,16 +210,24 @@ impl ClientContext {
                  [[redis.prefix]] section that covers it",
             ));
         }
-        let mut steps_left = GLOB_MATCH_STEPS_MAX;
-        let mut names = Vec::new();
-        for (name, key) in keys {
-            let Some(is_match) = glob_matches(pattern, &name, &mut steps_left) else {
-                return Err(unsupported_error("the pattern takes too long to match"));
-            };
-            names.extend(is_match.then_some((name, key)));
-        }
-        Ok(names)
+        filter_by_pattern(pattern, keys, |(name, _)| name)
     }
+}
+
+pub(super) fn filter_by_pattern<T>(
+    pattern: &[u8],
+    keys: impl Iterator<Item = T>,
+    name_of: impl Fn(&T) -> &[u8],
+) -> CommandResult<Vec<T>> {
+    let mut steps_left = GLOB_MATCH_STEPS_MAX;
+    let mut matches = Vec::new();
+    for key in keys {
+        let Some(is_match) = glob_matches(pattern, name_of(&key), &mut steps_left) else {
+            return Err(unsupported_error("the pattern takes too long to match"));
+        };
+        matches.extend(is_match.then_some(key));
+    }
+    Ok(matches)
 }
 
 /// Returns the literal text before the first wildcard of `pattern`. Every matching name starts with this
@@ -246,7 +254,7 @@ fn storage_key_to_scan_cursor(Key(key): Key) -> u64 {
 
 /// Converts a `SCAN` cursor to the storage key after which the scan resumes. A cursor contains only the
 /// leading bits of a storage key, so the remaining bits are filled with ones.
-fn scan_cursor_to_storage_key(cursor: u64) -> Key {
+pub(super) fn scan_cursor_to_storage_key(cursor: u64) -> Key {
     let first = u128::from(cursor.min((1 << SCAN_CURSOR_BITS) - 1)) << (u128::BITS - SCAN_CURSOR_BITS);
     Key((first | u128::MAX >> SCAN_CURSOR_BITS).to_be_bytes())
 }

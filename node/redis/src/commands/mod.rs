@@ -4,6 +4,7 @@
 
 mod arguments;
 mod atomic_block;
+mod block_parts;
 mod database;
 mod hashes;
 mod info;
@@ -21,14 +22,16 @@ mod sorted_sets;
 mod stateless;
 mod strings;
 mod table;
+mod uncommitted_listing;
 mod unsupported;
 
 use bytes::Bytes;
 
 pub(super) use arguments::{
-    count_to_reply, escape_for_error_message, parse_integer, uppercase_keyword, wrong_arity_error,
+    count_to_reply, escape_for_error_message, parse_database, uppercase_keyword, wrong_arity_error,
 };
 pub(super) use atomic_block::AtomicBlock;
+pub(super) use block_parts::{BlockPart, resolve_script_hashes};
 pub(super) use info::{REDIS_VERSION, startup_info_reply};
 pub(super) use introspection::run_command_introspection;
 pub(super) use key_block::{KeyBlock, key_position};

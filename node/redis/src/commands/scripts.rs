@@ -15,6 +15,7 @@ use super::arguments::{
     count_to_reply, escape_for_error_message, parse_integer, uppercase_keyword, wrong_arity_error,
 };
 use super::stateless::run_stateless_command;
+use super::uncommitted_listing::apply_writes;
 use super::{Args, Command, CommandKind, KeyCommand, KeyCommandReply, UnsupportedCall, args_as_byte_slices};
 use crate::channels::{ChannelKind, PubSubMessage};
 use crate::client::ClientContext;
@@ -27,17 +28,17 @@ use crate::script::{self, ScriptDeadline, ScriptInvocation, TRANSACTION_EXECUTIO
 const PUBLISHED_BYTES_PER_TRANSACTION_MAX: usize = 16 << 20;
 
 /// Runs the commands and scripts of one transaction. A transaction may be rerun several times before it
-/// commits. Between runs, the runner keeps the remaining time budget, and the replies to the scripts' `KEYS`,
+/// commits. Between runs, the runner keeps the remaining time budget, and the replies to its `KEYS`,
 /// `SCAN` and `DBSIZE` calls.
 pub(crate) struct TransactionRunner<'a> {
     client: &'a ClientContext,
     permit: &'a RequestPermit<'a>,
-    /// The replies to a script's `KEYS`, `SCAN` and `DBSIZE` calls, each with the call's arguments.
+    /// The replies to the `KEYS`, `SCAN` and `DBSIZE` calls for the stored keys, each with the call's arguments.
     ///
-    /// A script cannot await these async commands. It is therefore aborted while the command executes, and
+    /// A transaction cannot await these async commands. It is therefore aborted while the command executes, and
     /// then rerun with the cached reply.
     cached_key_scan_replies: Vec<(Vec<Bytes>, Reply)>,
-    scan_command_awaited_by_script: Option<(Command, Vec<Bytes>)>,
+    pending_key_scan: Option<(Command, Vec<Bytes>)>,
     /// The messages that scripts have published. They are sent only after the commit.
     messages_to_publish: Vec<(ChannelKind, PubSubMessage)>,
     bytes_to_publish: usize,
@@ -76,7 +77,7 @@ impl<'a> TransactionRunner<'a> {
             client,
             permit,
             cached_key_scan_replies: Vec::new(),
-            scan_command_awaited_by_script: None,
+            pending_key_scan: None,
             messages_to_publish: Vec::new(),
             bytes_to_publish: 0,
             script_command_count: 0,
@@ -95,7 +96,7 @@ impl<'a> TransactionRunner<'a> {
         keys: &mut Transaction<'_>,
         commands: &[(Command, Vec<&[u8]>)],
     ) -> CommandResult<Vec<Reply>> {
-        self.scan_command_awaited_by_script = None;
+        self.pending_key_scan = None;
         self.messages_to_publish.clear();
         self.bytes_to_publish = 0;
         self.script_command_count = 0;
@@ -106,7 +107,8 @@ impl<'a> TransactionRunner<'a> {
             deadline.check_not_expired().or_else(|exceeded| fail_with_reply(format!("ERR {exceeded}")))?;
             keys.run_and_count_reply_bytes(|keys| match &command.kind {
                 CommandKind::KeyCommand(key_command) => self.run_key_command(keys, key_command, args),
-                _ => self.run_eval_command(keys, *command, args, &deadline),
+                CommandKind::Eval => self.run_eval_command(keys, *command, args, &deadline),
+                _ => self.run_key_scan(keys, *command, args),
             })
         };
         let replies = commands.iter().map(run).collect();
@@ -117,15 +119,27 @@ impl<'a> TransactionRunner<'a> {
         if self.has_pending_key_scan() { Err(Reply::Nil) } else { replies }
     }
 
-    fn has_pending_key_scan(&self) -> bool {
-        self.scan_command_awaited_by_script.is_some()
+    /// Runs `KEYS`, `SCAN` or `DBSIZE`. If the command fails, returns `Ok` with its error reply.
+    fn run_key_scan(&mut self, keys: &Transaction<'_>, command: Command, args: Args<'_>) -> CommandResult {
+        let Some((_, reply)) = self.cached_key_scan_replies.iter().find(|(parts, _)| parts == args) else {
+            let parts = || args.iter().map(|part| Bytes::copy_from_slice(part)).collect();
+            self.pending_key_scan.get_or_insert_with(|| (command, parts()));
+            return fail_with_reply(
+                "ERR the script will be rerun once the result of this command is available",
+            );
+        };
+        Ok(apply_writes(args, reply.clone(), &keys.written_keys()).unwrap_or_else(|error| error))
     }
 
-    /// Runs the `KEYS`, `SCAN` or `DBSIZE` command that a script called but could not await. Caches the
-    /// reply, so that the script receives it when the transaction is rerun. Returns `false` if no such
+    fn has_pending_key_scan(&self) -> bool {
+        self.pending_key_scan.is_some()
+    }
+
+    /// Runs the `KEYS`, `SCAN` or `DBSIZE` command that the transaction could not await. Caches the
+    /// reply for the next run. Returns `false` if no such
     /// command is pending.
     pub(super) async fn run_pending_key_scan(&mut self) -> CommandResult<bool> {
-        let Some((command, parts)) = self.scan_command_awaited_by_script.take() else { return Ok(false) };
+        let Some((command, parts)) = self.pending_key_scan.take() else { return Ok(false) };
         let reply = self.client.run_database_command(command.spec().name, &args_as_byte_slices(&parts)).await;
         self.cached_key_scan_replies.push((parts, reply.unwrap_or_else(|error| error)));
         let bytes = |(parts, reply): &(Vec<Bytes>, Reply)| {
@@ -277,17 +291,7 @@ impl<'a> TransactionRunner<'a> {
                 Ok(count_to_reply(receivers))
             }
             (_, "pubsub") => self.client.inspect_subscriptions(command, &owned_args()[1..]),
-            (_, "keys" | "scan" | "dbsize") => {
-                match self.cached_key_scan_replies.iter().find(|(parts, _)| parts == args) {
-                    Some((_, reply)) => Ok(reply.clone()),
-                    None => {
-                        self.scan_command_awaited_by_script.get_or_insert_with(|| (command, owned_args()));
-                        fail_with_reply(
-                            "ERR the script will be rerun once the result of this command is available",
-                        )
-                    }
-                }
-            }
+            (_, "keys" | "scan" | "dbsize") => self.run_key_scan(keys, command, args),
             (_, name) => run_stateless_command(name, &owned_args()[1..], keys.now_ms())
                 .unwrap_or_else(|| fail_with_reply("ERR This Redis command is not allowed from script")),
         }

@@ -123,13 +123,10 @@ impl Connection {
 
     /// Waits until this connection's in-flight commands on any of the named keys have finished, so that a
     /// transaction can write those keys without overtaking them.
-    pub(super) async fn wait_for_commands_on_keys(&mut self, names: &[Bytes]) {
+    pub(super) async fn wait_for_commands_on_keys(&mut self, namespace: &str, names: &[Bytes]) {
         if self.pipeline.has_queued_replies() {
-            let client = &self.client_context;
-            let mut keys: Vec<_> = names
-                .iter()
-                .map(|name| client.server_state.key_service.record_key(client.namespace(), name))
-                .collect();
+            let service = &self.client_context.server_state.key_service;
+            let mut keys: Vec<_> = names.iter().map(|name| service.record_key(namespace, name)).collect();
             keys.sort_unstable();
             self.pipeline.wait_for_conflicting_commands(&keys, true).await;
         }

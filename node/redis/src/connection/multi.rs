@@ -1,10 +1,9 @@
 //! The transaction commands: `MULTI`, `EXEC`, `DISCARD` and `WATCH`.
 //!
-//! The key commands and scripts of a `MULTI` block run as one transaction. Commands that use no key, such as
-//! `PUBLISH`, run after that transaction commits. `SELECT` and database-wide commands split the block into
-//! several transactions.
+//! [`BlockPart`] decides which commands of a `MULTI` block run as one transaction.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use sojourn_service::access::Role;
@@ -12,7 +11,9 @@ use sojourn_service::internal::Method;
 
 use super::Connection;
 use crate::client::{ClientContext, WatchedKeyVersions};
-use crate::commands::{Args, AtomicBlock, Command, CommandKind, QueuedCommand};
+use crate::commands::{
+    Args, AtomicBlock, BlockPart, Command, CommandKind, QueuedCommand, resolve_script_hashes,
+};
 use crate::error::{CommandResult, fail_with_reply, find_unsupported_error};
 use crate::keyspace::check_reply_size;
 use crate::protocol::Reply;
@@ -136,9 +137,10 @@ impl Connection {
                 Ok(Reply::OK)
             }
             (_, true) => match std::mem::take(&mut self.multi_exec_state) {
-                MultiExecState { command_queue: Some(queue), watched_keys_by_database, .. }
+                MultiExecState { command_queue: Some(mut queue), watched_keys_by_database, .. }
                     if !queue.has_rejected_command =>
                 {
+                    resolve_script_hashes(&mut queue.commands);
                     self.run_queued_commands(&queue.commands, watched_keys_by_database).await
                 }
                 _ => fail_with_reply("EXECABORT Transaction discarded because of previous errors."),
@@ -184,8 +186,8 @@ impl Connection {
         mut commands: &[QueuedCommand],
         mut watched: BTreeMap<u32, WatchedKeyVersions>,
     ) -> CommandResult {
-        let mut watched_in_current_db =
-            watched.remove(&self.client_context.selected_database).unwrap_or_default();
+        let mut part = BlockPart::first(commands, self.client_context.selected_database);
+        let mut watched_in_part = watched.remove(&part.database).unwrap_or_default();
         // A transaction covers only one database, so watched keys in other databases are checked beforehand.
         for (database, watched_versions) in watched {
             let client = self.client_context.with_database(database);
@@ -204,19 +206,12 @@ impl Connection {
         // Once the replies exceed their limit, the remaining commands fail without running.
         let mut reply_bytes = self.client_context.buffer_memory_account.track_memory(0);
         // An empty block still needs one iteration to check its watched keys.
-        while !commands.is_empty() || !watched_in_current_db.is_empty() {
-            let splits_block = |(command, _): &QueuedCommand| {
-                matches!(command.kind, CommandKind::DatabaseWide) || command.name == "select"
-            };
-            let atomic_len = commands.iter().position(splits_block).unwrap_or(commands.len());
+        while !commands.is_empty() || !watched_in_part.is_empty() {
             let outcome = match check_reply_size(reply_bytes.bytes()) {
                 Ok(()) => {
-                    self.run_atomically(
-                        "EXEC",
-                        &commands[..atomic_len],
-                        &std::mem::take(&mut watched_in_current_db),
-                    )
-                    .await
+                    let block = AtomicBlock::new(part.transaction_commands());
+                    self.run_atomically("EXEC", part.database, block, &std::mem::take(&mut watched_in_part))
+                        .await
                 }
                 Err(exceeded) => Err(exceeded),
             };
@@ -229,19 +224,14 @@ impl Connection {
                     break;
                 }
                 Err(error) if replies.is_empty() => return Err(error),
-                // Earlier segments are already committed, so the client still needs their replies.
-                Err(error) => vec![error; atomic_len].into_iter(),
+                // Earlier parts are already committed, so the client still needs their replies.
+                Err(error) => vec![error; part.commands.len()].into_iter(),
             };
-            // Collect the replies in command order. The segment's keyless commands, and the command that
-            // split the block, run only now, after the commit.
-            let (segment, rest) = commands.split_at(commands.len().min(atomic_len + 1));
-            for (command, parts) in segment {
-                let reply = match command.kind {
-                    CommandKind::KeyCommand(_) | CommandKind::Eval => results.next().unwrap_or(Reply::Nil),
-                    _ => match check_reply_size(reply_bytes.bytes()) {
-                        Ok(()) => self.run_command(*command, parts).await.unwrap_or_else(|error| error),
-                        Err(exceeded) => exceeded,
-                    },
+            for ((command, parts), is_in_transaction) in &part.commands {
+                let reply = match check_reply_size(reply_bytes.bytes()) {
+                    _ if *is_in_transaction => results.next().unwrap_or(Reply::Nil),
+                    Ok(()) => self.run_command(*command, parts).await.unwrap_or_else(|error| error),
+                    Err(exceeded) => exceeded,
                 };
                 reply_bytes.resize(reply_bytes.bytes() + reply.memory_bytes());
                 // Yield periodically, because commands that never wait would otherwise starve other clients
@@ -250,38 +240,42 @@ impl Connection {
                 self.client_context.record_command_stats(*command, &reply);
                 replies.push(reply);
             }
-            commands = rest;
+            commands = &commands[part.commands.len()..];
+            part = BlockPart::first(commands, self.client_context.selected_database);
         }
         Ok(Reply::Array(replies))
     }
 
     /// Runs one command as its own transaction.
     pub(super) async fn run_as_transaction(&mut self, command: Command, parts: &[Bytes]) -> CommandResult {
+        let queued = (command, parts.to_vec());
         let replies = self
             .run_atomically(
                 command.name_for_audit_log(),
-                &[(command, parts.to_vec())],
+                self.client_context.selected_database,
+                AtomicBlock::new([&queued]),
                 &WatchedKeyVersions::new(),
             )
             .await?;
         Ok(replies.and_then(|mut replies| replies.pop()).unwrap_or(Reply::Nil))
     }
 
-    /// Runs the scripts and the commands that read or write keys as one atomic transaction, and returns their
-    /// replies. Skips all other entries of `commands`, such as `PUBLISH`. Returns `None` if a watched key has
-    /// changed.
+    /// Returns one reply per command of `block`, or `None` if a watched key has changed.
     async fn run_atomically(
         &mut self,
         audit_name: &'static str,
-        commands: &[QueuedCommand],
+        database: u32,
+        block: AtomicBlock<'_>,
         watched: &WatchedKeyVersions,
     ) -> CommandResult<Option<Vec<Reply>>> {
-        let block = AtomicBlock::new(commands);
         if block.commands.is_empty() && watched.is_empty() {
             return Ok(Some(Vec::new()));
         }
-        self.wait_for_commands_on_keys(&block.names).await;
-        let client = &self.client_context;
+        let client = match database == self.client_context.selected_database {
+            true => self.client_context.clone(),
+            false => Arc::new(self.client_context.with_database(database)),
+        };
+        self.wait_for_commands_on_keys(client.namespace(), &block.names).await;
         // Some clients wrap every pipeline in `MULTI`. A block that only deletes is the same request as one `DEL`
         // of all its keys, so it gets the allowance of logouts too.
         let only_deletes =

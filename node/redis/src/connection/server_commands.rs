@@ -9,8 +9,8 @@ use sojourn_config::RedisConfig;
 use super::Connection;
 use crate::channels::{GLOB_MATCH_STEPS_MAX, glob_matches};
 use crate::commands::{
-    REDIS_VERSION, escape_for_error_message, parse_integer, run_command_introspection, run_stateless_command,
-    uppercase_keyword,
+    REDIS_VERSION, escape_for_error_message, parse_database, run_command_introspection,
+    run_stateless_command, uppercase_keyword,
 };
 use crate::error::{CommandResult, SYNTAX_ERROR, fail_with_reply};
 use crate::keyspace::DATABASE_COUNT;
@@ -110,13 +110,8 @@ impl Connection {
     }
 
     fn select_database(&mut self, database: &[u8]) -> CommandResult {
-        match u32::try_from(parse_integer(database)?) {
-            Ok(database) if database < DATABASE_COUNT => {
-                self.client_context = Arc::new(self.client_context.with_database(database));
-                Ok(Reply::OK)
-            }
-            _ => fail_with_reply("ERR DB index is out of range"),
-        }
+        self.client_context = Arc::new(self.client_context.with_database(parse_database(database)?));
+        Ok(Reply::OK)
     }
 
     fn run_client_command(&mut self, action: &str, parts: &[Bytes]) -> CommandResult {

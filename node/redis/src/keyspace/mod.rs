@@ -36,6 +36,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use sojourn_model::command::RedisKeyWrite;
+use sojourn_model::session::Key;
 use sojourn_service::service::keys::{CommandHandlerOutcome, KeyRequestContext, RedisKeyView};
 
 pub(super) use content::{HashFields, KeyContent, ScoredMembers, SetMembers};
@@ -51,7 +52,7 @@ pub(super) use shards::{
     plan_detachment,
 };
 pub(super) use spring::{
-    SPRING_USER_PATHS, is_expiration_set, is_expiry_trigger, is_logout_field, is_spring_session,
+    is_expiration_set, is_expiry_trigger, is_logout_field, is_spring_session, user_paths as spring_user_paths,
 };
 pub(super) use user::read_user;
 
@@ -85,6 +86,15 @@ pub(super) struct Transaction<'r> {
     extras: Option<Box<Extras<'r>>>,
     total_reply_bytes: usize,
     total_input_bytes: usize,
+}
+
+/// A key whose content a transaction has changed.
+pub(super) struct WrittenKey<'r> {
+    pub(super) name: &'r [u8],
+    pub(super) record_key: Key,
+    pub(super) existed: bool,
+    /// `None` if the key does not exist now.
+    pub(super) type_name: Option<&'static str>,
 }
 
 #[derive(Default)]
@@ -198,6 +208,23 @@ impl<'r> Transaction<'r> {
             target.pending_changes.index_listing = index_listing;
             target.pending_changes.has_user_left = has_user_left;
         }
+    }
+
+    pub(super) fn written_keys(&self) -> Vec<WrittenKey<'r>> {
+        let mut written = Vec::new();
+        for (index, key) in self.keys.iter().enumerate() {
+            if key.pending_changes.is_content_written || key.pending_changes.is_content_fully_replaced {
+                // Every command loads a member of its key, if the shards have one.
+                let had_member = |extras: &Extras<'_>| extras.shards.has_loaded_member(ShardId::Root(index));
+                written.push(WrittenKey {
+                    name: key.name,
+                    record_key: key.stored_state.record_key,
+                    existed: key.stored_state.has_content || self.extras.as_deref().is_some_and(had_member),
+                    type_name: key.content().map(KeyContent::type_name),
+                });
+            }
+        }
+        written
     }
 
     /// Counts `bytes` against the reply size limit, and fails if the limit is exceeded.

@@ -6,13 +6,15 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
+use std::sync::LazyLock;
+
 use memchr::memmem;
 
 use super::{Encoding, HashFields, KeyContent};
 
 pub(super) const SECURITY_CONTEXT_FIELD: &[u8] = b"sessionAttr:SPRING_SECURITY_CONTEXT";
 /// The paths to the user. `PrincipalNameIndexResolver` prefers the servlet or the reactive attribute to the security context.
-pub(crate) const SPRING_USER_PATHS: [&[&str]; 3] = [
+const SPRING_USER_PATHS: [&[&str]; 3] = [
     &["sessionAttr:org.springframework.session.FindByIndexNameSessionRepository.PRINCIPAL_NAME_INDEX_NAME"],
     &["sessionAttr:PRINCIPAL_NAME_INDEX_NAME"],
     &["sessionAttr:SPRING_SECURITY_CONTEXT", "authentication", "principal"],
@@ -38,6 +40,13 @@ pub(super) fn is_attribute_field(field: &[u8]) -> bool {
 
 pub(super) fn is_user_field(field: &[u8]) -> bool {
     SPRING_USER_PATHS.iter().any(|path| path[0].as_bytes() == field)
+}
+
+/// Returns the paths to a session's user, in order of preference.
+pub(crate) fn user_paths() -> &'static [Vec<String>] {
+    static PATHS: LazyLock<[Vec<String>; 3]> =
+        LazyLock::new(|| SPRING_USER_PATHS.map(|path| path.iter().map(|part| (*part).to_owned()).collect()));
+    &*PATHS
 }
 
 /// Returns whether a hash is a session, or the part of one that a stale write recreates.

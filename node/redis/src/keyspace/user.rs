@@ -13,9 +13,7 @@ pub(crate) fn read_user(rules: &KeyPrefixRules, name: &[u8], content: &KeyConten
 
 /// Returns whether nobody is logged in to a Spring session.
 pub(super) fn is_anonymous_spring_session(content: &KeyContent<'_>) -> bool {
-    let paths: [Vec<String>; 3] =
-        spring::SPRING_USER_PATHS.map(|path| path.iter().map(|part| (*part).to_owned()).collect());
-    matches!(read_user_at(&paths, content), StoredUser::Anonymous)
+    matches!(read_user_at(spring::user_paths(), content), StoredUser::Anonymous)
 }
 
 /// The first path that names a user wins. For a hash, a path starts with a field.

@@ -4,7 +4,7 @@
 
 use super::key_format::{EXPRESS_KEY_PREFIX, FLASK_KEY_PREFIX};
 use super::session_library::SessionLibrary;
-use crate::keyspace::{FIBER_USER_PATHS, SPRING_USER_PATHS};
+use crate::keyspace::{FIBER_USER_PATHS, spring_user_paths};
 
 /// The members that identify a user object in an Express session, in order of preference.
 const EXPRESS_ID_MEMBERS: [&str; 5] = ["id", "_id", "sub", "nameID", "email"];
@@ -23,7 +23,6 @@ pub(super) struct FrameworkUserIdPaths {
     fiber: Vec<Vec<String>>,
     flask_login: Vec<Vec<String>>,
     laravel: Vec<Vec<String>>,
-    spring_security: Vec<Vec<String>>,
     symfony: Vec<Vec<String>>,
 }
 
@@ -44,7 +43,6 @@ impl FrameworkUserIdPaths {
             fiber: FIBER_USER_PATHS.map(path).into(),
             flask_login: vec![path(&["_user_id"])],
             laravel: vec![path(&[LARAVEL_USER_FIELD])],
-            spring_security: SPRING_USER_PATHS.map(path).into(),
             symfony: vec![path(&["_sf2_attributes", "_security_main"])],
         }
     }
@@ -59,12 +57,12 @@ impl FrameworkUserIdPaths {
             Some(SessionLibrary::Django) => &self.django,
             Some(SessionLibrary::Laravel) => &self.laravel,
             Some(SessionLibrary::Rack) => &self.devise,
-            Some(SessionLibrary::Spring) => &self.spring_security,
+            Some(SessionLibrary::Spring) => spring_user_paths(),
             // A default prefix is enough here, because extracting a user never discards a write. A global
             // logout must also find sessions with custom IDs.
             _ if name.starts_with(EXPRESS_KEY_PREFIX) => &self.express,
             _ if name.starts_with(b":1:django.contrib.sessions.") => &self.django,
-            _ if name.starts_with(b"spring:session:sessions:") => &self.spring_security,
+            _ if name.starts_with(b"spring:session:sessions:") => spring_user_paths(),
             _ if name.starts_with(FLASK_KEY_PREFIX) => &self.flask_login,
             _ => &[],
         }

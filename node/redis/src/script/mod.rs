@@ -26,7 +26,7 @@ const SCRIPT_MEMORY_BYTES_MAX: usize = 32 << 20;
 
 /// Returns the SHA-1 hash of `text` in hexadecimal. Redis uses this hash to identify scripts, and it is not
 /// used for security.
-fn sha1_hex(text: &[u8]) -> String {
+pub(crate) fn sha1_hex(text: &[u8]) -> String {
     let hash = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, text);
     hash.as_ref().iter().fold(String::with_capacity(40), |mut hex, byte| {
         let _ = write!(hex, "{byte:02x}");

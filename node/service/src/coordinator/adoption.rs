@@ -261,7 +261,7 @@ impl RequestCoordinator {
         // Unlike a new login, the session records only the logouts that its proof covers.
         let listed = self
             .principals()
-            .add_to_session_list(&listing, device, view.absolute_deadline_ms(), deadline)
+            .add_to_session_list(&listing, device, None, view.absolute_deadline_ms(), deadline)
             .await?;
         self.principals().index_stored_claims(key, view, deadline).await?;
         Ok(listed.displaced)

@@ -226,13 +226,16 @@ impl RequestCoordinator {
         &self,
         namespace: &str,
         key: Key,
+        renamed_from: Option<Key>,
         absolute_deadline_ms: u64,
         auth: &mut AuthState,
         deadline: Deadline,
     ) -> Result<Option<DisplacedSessions>, Failure> {
         let listing = SessionListEntryId::new(namespace, &auth.principal, key);
-        let listed =
-            self.principals().add_to_session_list(&listing, "", absolute_deadline_ms, deadline).await?;
+        let listed = self
+            .principals()
+            .add_to_session_list(&listing, "", renamed_from, absolute_deadline_ms, deadline)
+            .await?;
         auth.epoch_seen = listed.seen_logouts;
         Ok(listed.displaced)
     }

@@ -88,7 +88,9 @@ pub use operation::{SessionChanges, TouchSessionRequest, UpdateSessionRequest};
 pub use options::ResolvedWriteOptions;
 pub use options::{ReadOptions, WriteOptions, consistency_from_number, durability_from_number};
 pub use policies::PolicyPage;
-pub(crate) use principals::{DisplacedSessions, LoginState, is_left_by_logout, is_logged_out_remainder};
+pub(crate) use principals::{
+    DisplacedSessions, LoginState, device_name, is_left_by_logout, is_logged_out_remainder,
+};
 pub use principals::{ListedSession, LogoutToken, PrincipalName};
 pub use progress::ResumableRequestState;
 pub use read::ReadResult;
@@ -238,6 +240,11 @@ impl RequestCoordinator {
     /// Returns the global partition, which contains principals and policies and is stored on every node.
     fn policy_and_principal_partition(&self) -> Partition {
         Partition::global(self.partition_count)
+    }
+
+    /// For the operations that take a key, but depend only on its partition.
+    pub(crate) fn key_in_global_partition(&self) -> Key {
+        self.principals_and_policies.last_backup_key
     }
 
     pub(crate) fn default_deadline(&self) -> Deadline {

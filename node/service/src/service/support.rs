@@ -24,7 +24,7 @@ use crate::access::{Caller, Method, Role};
 use crate::audit::AuditEntry;
 use crate::coordinator::{
     Deadline, LoginState, PrincipalName, RevocationReceipt, RevocationWaitOptions, WriteOptions,
-    check_principal,
+    check_principal, device_name,
 };
 
 /// The revocation reason of a session that an operator has ended.
@@ -278,7 +278,7 @@ impl SupportService {
         let state = self.service.coordinator.principals().inspect_login(name, &login).await?;
         Ok(SessionReport {
             reference: format_reference(login.entry.key),
-            device: login.entry.device.to_string(),
+            device: device_name(&login.entry).to_owned(),
             region: login.entry.region.to_string(),
             login_at_ms: login.entry.login_ms,
             is_listed: login.is_listed,

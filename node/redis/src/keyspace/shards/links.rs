@@ -10,10 +10,10 @@ use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_model::command::{Changes, RedisKeyAction, RedisKeyWrite, SetMemberChanges, TtlChange};
 use sojourn_model::session::{DecodeLimits, SessionView};
-use sojourn_service::internal::shards::BRANCHES_SET;
+use sojourn_service::internal::shards::{BRANCHES_SET, Link};
 use sojourn_service::service::keys::RedisKeyView;
 
-use super::record::{Branch, Link, Shard};
+use super::record::Shard;
 use super::{ShardId, Shards};
 
 /// The number of vacant shards from which a command's reads are worth a cleanup.
@@ -46,18 +46,7 @@ impl Shard {
     }
 
     pub(super) fn attached_children(&self) -> impl Iterator<Item = ShardId> {
-        self.branches.iter().flat_map(|branch| self.attached_children_in(*branch))
-    }
-
-    /// Equals [`Self::is_attached`] for each child, but reads the links only once.
-    pub(super) fn attached_children_in(&self, branch: Branch) -> impl Iterator<Item = ShardId> {
-        let (mut attached, mut detached) = (0_u16, 0_u16);
-        for link in &self.links {
-            let mask = if link.attached_ms.is_some() { &mut attached } else { &mut detached };
-            *mask |= branch.position_of(link.child).map_or(0, |position| 1 << position);
-        }
-        let mask = attached | !detached;
-        branch.children().zip(0..).filter(move |(_, position)| mask >> position & 1 == 1).map(|it| it.0)
+        self.branches.iter().flat_map(|branch| branch.attached_children(&self.links))
     }
 
     pub(super) fn is_vacant(&self) -> bool {
@@ -131,6 +120,7 @@ pub(crate) fn plan_detachment(
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use sojourn_service::internal::shards::{Branch, CollectionKind};
 
     use super::*;
 
@@ -142,8 +132,9 @@ mod tests {
         ) {
             let links = links.into_iter().map(|(child, attached_ms)| Link { child, attached_ms }).collect();
             let parent = Shard { links, ..Shard::default() };
-            let branch = Branch { kind: super::super::CollectionKind::Set, id };
-            prop_assert!(parent.attached_children_in(branch).eq(branch.children().filter(|it| parent.is_attached(*it))));
+            let branch = Branch { kind: CollectionKind::Set, id };
+            let children = (0..16).map(|digit| ShardId::Child(id ^ digit));
+            prop_assert!(branch.attached_children(&parent.links).eq(children.filter(|it| parent.is_attached(*it))));
         }
     }
 

@@ -17,11 +17,12 @@ use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
 use sojourn_base::status::Failure;
+pub(crate) use sojourn_service::internal::shards::{CollectionKind, ShardId};
 use sojourn_service::service::keys::RedisKeyView;
 
 pub(crate) use self::links::{VacantChild, is_vacant_shard, plan_detachment};
+pub(crate) use self::record::Entry;
 use self::record::Shard;
-pub(crate) use self::record::{CollectionKind, Entry, ShardId};
 pub(crate) use self::write::LEVELS_BELOW_ROOT;
 pub(super) use self::write::needs_placement;
 use super::{KeyContent, KeyInTransaction};
@@ -90,6 +91,11 @@ impl Shards {
     pub(crate) fn keeps_a_member(&self, id: ShardId, scope: &MemberScope<'_>) -> bool {
         let removals = usize::from(matches!(scope, MemberScope::Removal(_)));
         self.loaded.get(&id).is_some_and(|shard| shard.entries.len() > removals)
+    }
+
+    /// Returns whether a loaded record of the tree stores a member.
+    pub(super) fn has_loaded_member(&self, root: ShardId) -> bool {
+        self.walk(root, None).0.iter().any(|id| !self.loaded[id].entries.is_empty())
     }
 
     pub(crate) fn loaded_entry_count(&self) -> usize {
@@ -215,7 +221,7 @@ impl Shards {
                 let is_attached = |child: &ShardId| shard.is_attached(*child);
                 match member {
                     Some(member) => stack.extend(Some(branch.child_for(member)).filter(is_attached)),
-                    None => stack.extend(shard.attached_children_in(*branch)),
+                    None => stack.extend(branch.attached_children(&shard.links)),
                 }
             }
         }
@@ -227,7 +233,8 @@ impl Shards {
 mod tests {
     use std::sync::Arc;
 
-    use super::record::Branch;
+    use sojourn_service::internal::shards::Branch;
+
     use super::*;
 
     const ROOT: ShardId = ShardId::Root(0);

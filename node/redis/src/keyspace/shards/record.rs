@@ -7,106 +7,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_model::session::{DecodeLimits, RedisKeyGeneration, SessionView};
-use sojourn_service::internal::shards::{BRANCHES_SET, SCORED_MEMBERS_SET};
+use sojourn_service::internal::shards::{BRANCHES_SET, Branch, CollectionKind, Link, SCORED_MEMBERS_SET};
 use sojourn_service::service::keys::REDIS_SET_STORAGE_NAME;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-const SHARDS_PER_BRANCH: u8 = 16;
-const SHARD_NAME_PREFIX: &[u8] = b"\xffsojourn:shard:";
 /// A scored entry ends with the time of its write and its score.
 const SCORE_SUFFIX_BYTES: usize = 16;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum CollectionKind {
-    Set = 0,
-    SortedSet = 1,
-}
-
-impl CollectionKind {
-    pub(super) fn stored_set_name(self) -> &'static str {
-        match self {
-            Self::Set => REDIS_SET_STORAGE_NAME,
-            Self::SortedSet => SCORED_MEMBERS_SET,
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum ShardId {
-    /// The record of the transaction's key with this index.
-    Root(usize),
-    Child(u128),
-}
-
-impl ShardId {
-    #[inline]
-    pub(crate) fn from_name(name: &[u8]) -> Option<Self> {
-        Some(Self::Child(u128::from_be_bytes(name.strip_prefix(SHARD_NAME_PREFIX)?.try_into().ok()?)))
-    }
-
-    /// Returns the hidden key that stores a child.
-    pub(crate) fn name(self) -> Option<Bytes> {
-        let Self::Child(id) = self else { return None };
-        Some([SHARD_NAME_PREFIX, &id.to_be_bytes()].concat().into())
-    }
-}
-
-/// The shards that take a full record's further members. The ID is random, so a new key never finds old shards.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Branch {
-    pub(super) kind: CollectionKind,
-    pub(super) id: u128,
-}
-
-impl Branch {
-    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (kind, id) = bytes.split_first()?;
-        let kind = *[CollectionKind::Set, CollectionKind::SortedSet].get(usize::from(*kind))?;
-        Some(Self { kind, id: u128::from_be_bytes(id.try_into().ok()?) })
-    }
-
-    pub(super) fn encode(self) -> Bytes {
-        [&[self.kind as u8][..], &self.id.to_be_bytes()].concat().into()
-    }
-
-    pub(super) fn children(self) -> impl Iterator<Item = ShardId> {
-        (0..SHARDS_PER_BRANCH).map(move |digit| ShardId::Child(self.id ^ u128::from(digit)))
-    }
-
-    /// Returns the position of a shard among [`Self::children`].
-    pub(super) fn position_of(self, child: u128) -> Option<u8> {
-        u8::try_from(self.id ^ child).ok().filter(|digit| *digit < SHARDS_PER_BRANCH)
-    }
-
-    pub(super) fn child_for(self, member: &[u8]) -> ShardId {
-        let digit = xxh3_64_with_seed(member, self.id as u64) % u64::from(SHARDS_PER_BRANCH);
-        ShardId::Child(self.id ^ u128::from(digit))
-    }
-}
-
-/// What a parent stores about a child. The child is attached unless it has a detachment and no attachment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Link {
-    pub(super) child: u128,
-    /// Makes each attachment unique. `None` for the detachment.
-    pub(super) attached_ms: Option<u64>,
-}
-
-impl Link {
-    /// Links share a set with the branches, which have another length.
-    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (child, rest) = bytes.split_first_chunk()?;
-        let attached_ms =
-            if rest.is_empty() { None } else { Some(u64::from_be_bytes(rest.try_into().ok()?)) };
-        Some(Self { child: u128::from_be_bytes(*child), attached_ms })
-    }
-
-    pub(super) fn encode(self) -> Bytes {
-        self.child
-            .to_be_bytes()
-            .into_iter()
-            .chain(self.attached_ms.into_iter().flat_map(u64::to_be_bytes))
-            .collect()
+pub(super) fn stored_set_name(kind: CollectionKind) -> &'static str {
+    match kind {
+        CollectionKind::Set => REDIS_SET_STORAGE_NAME,
+        CollectionKind::SortedSet => SCORED_MEMBERS_SET,
     }
 }
 
@@ -242,15 +152,6 @@ mod tests {
     use super::*;
 
     proptest! {
-        #[test]
-        fn fuzz_decoded_link_encodes_to_its_input_and_is_no_branch(
-            input in vec(any::<u8>(), 14..27),
-        ) {
-            let link = Link::decode(&input);
-            prop_assert_eq!(link.is_some(), [16, 24].contains(&input.len()));
-            prop_assert!(link.is_none_or(|link| link.encode() == input && Branch::decode(&input).is_none()));
-        }
-
         #[test]
         fn fuzz_decoded_entries_and_branches_encode_to_their_input(input in vec(any::<u8>(), 0..40)) {
             let input = Bytes::from(input);

@@ -13,11 +13,13 @@ use sojourn_model::command::{
     TtlChange,
 };
 use sojourn_model::session::retention::UNLIMITED_TIMEOUT_MS;
-use sojourn_service::internal::shards::{BRANCHES_SET, EMPTY_HINT_SET, ROOT_LINK_SET, SCORED_MEMBERS_SET};
+use sojourn_service::internal::shards::{
+    BRANCHES_SET, Branch, EMPTY_HINT_SET, ROOT_LINK_SET, SCORED_MEMBERS_SET,
+};
 use sojourn_service::service::keys::{KeyRequestContext, REDIS_SET_STORAGE_NAME};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::record::{Branch, Shard, read_sets};
+use super::record::{Shard, read_sets, stored_set_name};
 use super::{CollectionKind, Entry, ShardId, Shards};
 use crate::error::{CommandResult, fail_with_reply};
 use crate::keyspace::plan::stored_code_of;
@@ -258,7 +260,7 @@ impl Shard {
                     self.branches.iter().map(|branch| branch.encode()).chain(links).collect()
                 }
                 EMPTY_HINT_SET if has_empty_hint => [Bytes::from_static(b"1")].into(),
-                _ if self.kind.is_some_and(|kind| kind.stored_set_name() == name) => {
+                _ if self.kind.is_some_and(|kind| stored_set_name(kind) == name) => {
                     self.entries.iter().map(|entry| entry.encoded.clone()).collect()
                 }
                 _ => BTreeSet::new(),

@@ -1,16 +1,22 @@
 //! Writes the tombstones that follow a global logout or an erasure, and counts the sessions that it has ended.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use sojourn_base::status::{Failure, REVOKE_REASON_METADATA_KEY};
 use sojourn_model::directory::{Principal, SessionListEntry};
 use sojourn_model::session::{Key, SessionView};
+use sojourn_model::step::REDIS_DELETE_REASON;
 
 use super::PrincipalName;
 use super::Principals;
 use super::list::EntryState;
+use super::renamed_entry::count_sessions;
 use crate::coordinator::{Deadline, DenialReason};
+
+/// How long after the timestamp of its delete a `RENAME` may still be listed only under the previous name.
+const RENAME_IN_FLIGHT_MS: u64 = 1_000;
 
 /// A logout of all of a principal's sessions that is already in effect.
 #[derive(Clone, Copy)]
@@ -23,6 +29,14 @@ pub(in crate::coordinator) struct WrittenLogout<'a> {
 }
 
 impl WrittenLogout<'_> {
+    /// Returns whether a listed Redis key may continue under another name, where this logout ends it. The entry of a key that
+    /// was logged out is gone before the reply.
+    fn may_race_rename(self, state: &EntryState) -> bool {
+        let EntryState::Ended(DenialReason::Revoked(Some(delete))) = state else { return false };
+        &*delete.reason == REDIS_DELETE_REASON
+            && delete.stamp.wall_ms() + RENAME_IN_FLIGHT_MS >= self.started_ms
+    }
+
     fn may_have_caused(self, state: &EntryState) -> bool {
         match state {
             // A concurrent read may have written the tombstone first.
@@ -53,14 +67,14 @@ impl Principals<'_> {
         let fetch_deadline = deadline.fraction(4, clock);
         let write_deadline = deadline.fraction(2, clock);
         let mut finalized = Vec::new();
-        let mut unaffected_count = 0;
+        let mut unaffected = BTreeSet::new();
         for entry in entries {
             if write_deadline.remaining(clock).is_zero() {
                 break;
             }
             let checked = self.check_logged_out_entry(logout, entry, fetch_deadline.remaining(clock)).await;
             let Ok((state, was_live)) = checked else { continue };
-            unaffected_count += usize::from(!was_live);
+            unaffected.extend((!was_live).then_some(entry.key));
             // The login precedes the logout, so the session has ended even if its record cannot show that.
             let needs_marker = !state.is_gone() && state.record().is_none();
             if state.is_gone()
@@ -76,7 +90,7 @@ impl Principals<'_> {
             }
         }
         self.remove_entries(self.list_of(name), finalized, deadline).await;
-        entries.len() - unaffected_count
+        count_sessions(&Vec::from_iter(entries.iter().copied().filter(|it| !unaffected.contains(&it.key))))
     }
 
     /// Like [`Self::check_entry`], and also returns whether the session was live until the logout.
@@ -90,6 +104,10 @@ impl Principals<'_> {
             return Ok((EntryState::Unavailable, true));
         };
         let state = self.check_fetched_entry(Some(logout.name.principal), entry, record.clone()).await?;
+        // Until the upgrade is finalized, nothing links the two entries of a renamed key.
+        if logout.may_race_rename(&state) && self.engine.is_upgrade_finalized() {
+            return Ok((state, true));
+        }
         let mut was_live = logout.may_have_caused(&state);
         if let (true, EntryState::Ended(_), Some(record)) = (was_live, &state, &record) {
             was_live = !self.has_earlier_logout(logout, entry.key, record).await.unwrap_or(false);

@@ -9,6 +9,7 @@ use sojourn_model::step::SessionCommandError;
 use sojourn_storage::engine::EngineError;
 
 use super::list_records::ListPlace;
+use super::renamed_entry::{device_name, link_to};
 use super::{PrincipalDataToLoad, PrincipalName};
 use crate::coordinator::verdict::AccessKind;
 
@@ -98,7 +99,7 @@ impl Principals<'_> {
         }
         let listing = SessionListEntryId::new(&login.namespace, name, key);
         let listed = self
-            .add_to_session_list(&listing, &login.device_name, login.absolute_deadline_ms, deadline)
+            .add_to_session_list(&listing, &login.device_name, None, login.absolute_deadline_ms, deadline)
             .await?;
         // A logout may have arrived since the session was checked, and the new login would hide it. The tombstone that
         // this check writes makes the engine reject the login.
@@ -116,10 +117,14 @@ impl Principals<'_> {
     }
 
     /// Adds a session to its user's session list, and checks the per-user session limit.
+    ///
+    /// A Redis key that is `renamed_from` another takes its place under the limit. The list always has one of the two entries,
+    /// so that a concurrent global logout finds the session.
     pub(in crate::coordinator) async fn add_to_session_list(
         self,
         listing: &SessionListEntryId,
         device: &str,
+        renamed_from: Option<Key>,
         absolute_deadline_ms: u64,
         deadline: Deadline,
     ) -> Result<ListedLogin, Failure> {
@@ -132,11 +137,20 @@ impl Principals<'_> {
         // Read the logouts first. One that finds this login's entry is then certain to end the session.
         let seen_logouts = self.load_global_logouts(name).await?;
         let policy = self.coordinator.policies().load_policy(name.namespace).await?;
-        let displaced = self.make_room_for_login(name, key, &policy, deadline).await?;
+        let displaced = self.make_room_for_login(name, [Some(key), renamed_from], &policy, deadline).await?;
         let loaded = self.load_list_for_session(list, key).await?;
-        // A step-up without a device name keeps the device of the previous login.
-        let device = match loaded.entry(&key) {
-            Some(previous) if device.is_empty() => previous.device.clone(),
+        // Reads check the limit, so they must never see both entries. Without a limit, the commit removes the previous one.
+        let previous_list = match renamed_from.filter(|_| policy.sessions_max() > 0) {
+            Some(previous) => {
+                Some(self.load_principal(list, PrincipalDataToLoad::SingleSession(previous)).await?)
+            }
+            None => None,
+        };
+        let replaced = previous_list.as_ref().zip(renamed_from).and_then(|(listed, key)| listed.entry(&key));
+        let device = match (renamed_from, loaded.entry(&key)) {
+            (Some(previous), _) if self.engine.is_upgrade_finalized() => link_to(previous).into(),
+            // A step-up without a device name keeps the device of the previous login.
+            (_, Some(previous)) if device.is_empty() => device_name(previous).into(),
             _ => device.into(),
         };
         let now_ms = self.engine.trusted_wall_ms()?;
@@ -148,7 +162,7 @@ impl Principals<'_> {
         }
         let region = self.coordinator.router.local_region().into();
         let entry = SessionListEntry { login_ms, key, deadline_ms: absolute_deadline_ms, region, device };
-        self.add_entry(list, place, &loaded, &entry, deadline).await?;
+        self.add_entry(list, place, &loaded, &entry, replaced, deadline).await?;
         Ok(ListedLogin { seen_logouts, displaced })
     }
 
@@ -173,7 +187,7 @@ impl Principals<'_> {
         let Some(entry) = global.entry(&key) else { return Ok(()) };
         let place = self
             .place_for_entry(key, Some(&*self.coordinator.policies().load_policy(&listing.namespace).await?));
-        self.add_entry(list, place, &Principal::default(), entry, deadline).await
+        self.add_entry(list, place, &Principal::default(), entry, None, deadline).await
     }
 
     /// Removes a session from its principal's session list. Errors are ignored, because a leftover entry does

@@ -14,6 +14,7 @@ mod logout;
 mod name;
 mod provider_logouts;
 mod records;
+mod renamed_entry;
 mod session_limit;
 mod sessions;
 
@@ -31,6 +32,7 @@ pub use logout::GlobalLogoutOutcome;
 pub use name::PrincipalName;
 pub use provider_logouts::LogoutToken;
 pub(super) use records::{EffectivePolicy, PrincipalAndPolicyReader, PrincipalDataToLoad};
+pub(crate) use renamed_entry::device_name;
 pub use sessions::ListedSession;
 
 /// Maintains the principals' session lists, and applies their session limits and logouts.

@@ -41,12 +41,12 @@ impl Usage {
 }
 
 impl Principals<'_> {
-    /// Selects the sessions that must end for the session `key` to fit within the limit, or fails if the policy rejects
-    /// the login.
+    /// Selects the sessions that must end for a login to fit within the limit, or fails if the policy rejects it. The login
+    /// replaces the entries of `own_keys`.
     pub(super) async fn make_room_for_login(
         self,
         name: PrincipalName<'_>,
-        key: Key,
+        own_keys: [Option<Key>; 2],
         policy: &NamespacePolicy,
         deadline: Deadline,
     ) -> Result<Option<DisplacedSessions>, Failure> {
@@ -54,7 +54,7 @@ impl Principals<'_> {
             return Ok(None);
         }
         let mut others = self.load_sessions_to_count(name, deadline).await?;
-        others.retain(|entry| entry.key != key);
+        others.retain(|entry| !own_keys.contains(&Some(entry.key)));
         let excess = self.find_excess_for_logins(name, &others, 1, policy, deadline).await?;
         // These are not in use, and could otherwise outrank the new login.
         let (unused, active): (Vec<_>, Vec<_>) = excess.into_iter().partition(|(_, state)| {

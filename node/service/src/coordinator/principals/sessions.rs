@@ -6,6 +6,7 @@ use sojourn_model::session::{Key, SessionView};
 use super::Principals;
 use super::list::EntryState;
 use super::name::PrincipalName;
+use super::renamed_entry::device_name;
 use crate::coordinator::Deadline;
 
 /// The most sessions that one response lists.
@@ -59,7 +60,7 @@ impl Principals<'_> {
                 login_at_ms: entry.login_ms,
                 absolute_deadline_ms: entry.deadline_ms,
                 region: entry.region.to_string(),
-                device: entry.device.to_string(),
+                device: device_name(&entry).to_owned(),
                 created_at_ms: 0,
                 last_seen_ms: 0,
                 level: 0,

@@ -26,7 +26,7 @@ use super::events::{Write, find_logged_out_user, logout_event, report_session_wr
 use super::outbox::{EventSource, Outbox, session_event};
 use super::values::{KnownContent, encode_session, encode_session_without_values};
 use crate::coordinator::DenialReason;
-use crate::service::keys::inspect_key;
+use crate::service::keys::RecordSummary;
 use crate::shard_fields::is_shard;
 
 const RECORDS_PER_PAGE: usize = 256;
@@ -298,7 +298,9 @@ async fn report_record(
     let mut event = session_event(key, &view);
     (event.at_ms, event.event) = match &status.denial {
         // Redis deletes a collection with its last member. The record stays, to merge concurrent additions.
-        None if !event.generation.is_empty() && !inspect_key(&mut outbox.open(&status.record)?)?.0 => {
+        None if !event.generation.is_empty()
+            && RecordSummary::read(&mut outbox.open(&status.record)?)?.was_emptied() =>
+        {
             (view.last_seen_ms(), Some(Event::Expired(content.to_ended(outbox, ""))))
         }
         None => {

@@ -26,7 +26,8 @@ impl RedisKeyService {
     /// This can need uncached records. If the disk does not return them, it continues without the commit, whose timeout
     /// would otherwise cancel it and fail a logout that has taken effect.
     ///
-    /// Returns the markers for renamed keys. Pass them to [`Self::wait_for_markers`] before the reply.
+    /// Returns the markers for renamed keys, and the logouts' list changes, without which a global logout would take them
+    /// for renames. Pass them to [`Self::wait_for_markers`] before the reply.
     pub(super) async fn record_ended_logins(
         &self,
         namespace: &str,
@@ -35,8 +36,14 @@ impl RedisKeyService {
     ) -> UnacknowledgedWrites {
         let mut markers = UnacknowledgedWrites::default();
         markers.begin_write(&self.replication.partition_owners_and_leases(self.monotonic_now()));
-        let has_markers =
-            logins.iter().any(|it| it.logged_out_record.is_some() && !it.auth.attributed_user().is_empty());
+        let logouts = logins
+            .iter()
+            .filter(|it| it.logged_out_record.is_some() && !it.auth.attributed_user().is_empty());
+        // A list's shard is in the partition of its session.
+        let mut awaited_keys: Vec<Key> = logouts.map(|it| it.key).collect();
+        if !awaited_keys.is_empty() {
+            awaited_keys.push(self.coordinator.key_in_global_partition());
+        }
         let coordinator = self.coordinator.clone();
         let namespace = namespace.to_owned();
         let record = async move {
@@ -54,10 +61,7 @@ impl RedisKeyService {
         tokio::select! {
             biased;
             () = &mut record => {
-                if has_markers {
-                    // The markers are in the global partition, like this key.
-                    self.make_reply_wait_for_last_write(self.coordinator.last_backup_key(), &mut markers);
-                }
+                awaited_keys.into_iter().for_each(|key| self.make_reply_wait_for_last_write(key, &mut markers));
             }
             () = self.coordinator.engine.monitor().wait_for_read_stall() => drop(self.stalled_logouts.run(record, None)),
         }

@@ -53,6 +53,7 @@ pub(crate) mod shards;
 mod statistics;
 pub(crate) mod transaction;
 mod ttl_refresh;
+mod visibility;
 mod wire;
 mod write;
 
@@ -74,11 +75,11 @@ pub use record::{
     JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE, KeyRequestContext, LiveRedisKey, REDIS_SET_STORAGE_NAME,
     RedisKeyView, STRING_VALUE_ATTRIBUTE,
 };
-pub(crate) use scan::inspect_key;
 pub(crate) use scripts::ScriptStore;
 pub(crate) use settings::RedisKeySettings;
 pub use statistics::KeyCount;
 pub use transaction::CommandHandlerOutcome;
+pub(crate) use visibility::RecordSummary;
 pub use write::UnacknowledgedWrites;
 
 use self::locks::KeyLockTable;
@@ -267,8 +268,7 @@ impl RedisKeyService {
             }
             result => drop(result?),
         }
-        // The flush is in the global partition, like this key.
-        self.make_reply_wait_for_last_write(self.coordinator.last_backup_key(), &mut unacknowledged);
+        self.make_reply_wait_for_last_write(self.coordinator.key_in_global_partition(), &mut unacknowledged);
         self.wait_until_acknowledged(unacknowledged).await
     }
 

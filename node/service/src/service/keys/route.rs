@@ -222,8 +222,7 @@ impl RedisKeyService {
     #[doc(hidden)]
     pub async fn probe_all_regions(&self, timeout: Duration) -> bool {
         let membership = self.coordinator.router.membership();
-        // Every node stores this key.
-        let keys = &[self.coordinator.last_backup_key()];
+        let keys = &[self.coordinator.key_in_global_partition()];
         let mut probes = BTreeMap::<_, FuturesUnordered<_>>::new();
         for (replica, node) in &membership.nodes {
             if node.region != self.coordinator.router.local_region() {

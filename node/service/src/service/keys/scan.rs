@@ -5,17 +5,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use sojourn_base::status::Failure;
-use sojourn_model::session::view::SessionFieldView;
 use sojourn_model::session::{Key, Partition, SessionView};
 use sojourn_replication::GRPC_MESSAGE_TARGET_BYTES;
 
 use super::owner_messages::{PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse};
 use super::owner_messages::{ScanOptions, ScanResult};
-use super::{KEY_NAME_ATTRIBUTE, LiveRedisKey, RedisKeyService, RedisKeyStatus, wire};
+use super::visibility::RecordSummary;
+use super::{LiveRedisKey, RedisKeyService, RedisKeyStatus, wire};
 use crate::access::Role;
 use crate::coordinator::RedisKeyPolicy;
 use crate::service::RequestPermit;
-use crate::shard_fields::{EMPTY_HINT_SET, ROOT_LINK_SET};
 
 /// The maximum number of records that one scan operation examines.
 const RECORDS_EXAMINED_PER_SCAN_MAX: usize = 1_024;
@@ -23,6 +22,7 @@ const RECORDS_EXAMINED_PER_SCAN_MAX: usize = 1_024;
 const RECORDS_PER_SCAN_PAGE: usize = 128;
 /// The maximum number of partitions whose keys are counted concurrently.
 const CONCURRENT_PARTITION_SCANS_MAX: usize = 16;
+
 impl RedisKeyService {
     /// Returns one page of Redis key names, starting after the cursor `after`. The `records` argument is
     /// roughly how many stored records to examine, like `COUNT` in Redis's `SCAN`.
@@ -203,10 +203,11 @@ impl RedisKeyService {
             return Ok(0);
         }
         let mut key = LiveRedisKey { record_view, principal: "" };
-        let (is_visible, name) = inspect_key(&mut key.record_view)?;
-        if !is_visible {
+        let summary = RecordSummary::read(&mut key.record_view)?;
+        if !self.is_visible((namespace, policy), &summary, now_ms).await? {
             return Ok(0);
         }
+        let name = summary.name;
         scanned.key_counts_by_after_delete_rule
             [usize::from(key.record_view.redis_after_delete_rule_code() & 3)] += 1;
         scanned.keys_with_ttl_count += u64::from(key.expires_at_ms().is_some());
@@ -216,20 +217,4 @@ impl RedisKeyService {
         scanned.key_names.extend(name.map(Bytes::copy_from_slice));
         Ok(name.map_or(0, <[u8]>::len))
     }
-}
-
-/// Returns whether Redis clients see a live record as a key, and its stored name. They see neither a shard nor a
-/// collection without members.
-pub(crate) fn inspect_key<'r>(record: &mut SessionView<'r>) -> Result<(bool, Option<&'r [u8]>), Failure> {
-    let mut name = None;
-    let mut has_content = false;
-    let mut is_hidden = false;
-    record.for_each_entry(&[""; 0], |entry| match entry {
-        SessionFieldView::Attribute(KEY_NAME_ATTRIBUTE, value) => name = Some(value.bytes),
-        SessionFieldView::Attribute(..) => has_content = true,
-        SessionFieldView::Set(ROOT_LINK_SET | EMPTY_HINT_SET, members) => is_hidden |= !members.is_empty(),
-        SessionFieldView::Set(_, members) => has_content |= !members.is_empty(),
-        SessionFieldView::Counter(..) => {}
-    })?;
-    Ok((has_content && !is_hidden, name))
 }

@@ -123,8 +123,8 @@ impl RedisKeyService {
             commands.push((*key, self.to_command(write)));
         }
         if has_login && policy.rejects_excess_logins() {
-            // The user's next login may be checked at any member. This key is in the partition of the session lists.
-            let global_keys = [self.coordinator.last_backup_key()];
+            // The user's next login may be checked at any member.
+            let global_keys = [self.coordinator.key_in_global_partition()];
             if !Box::pin(self.wait_for_earlier_writes(&global_keys, deadline)).await {
                 return Ok(ControlFlow::Break(PartitionOwnerResponse::NotOwner));
             }

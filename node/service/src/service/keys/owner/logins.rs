@@ -88,19 +88,10 @@ impl RedisKeyService {
                     // Only the claims change, so the session keeps its place in the list.
                     (Some(_), RedisKeyAction::Update) => {}
                     _ => {
-                        if let Some(moved) = moved {
-                            // Free the previous key's place first, so that the session limit evicts no other session.
-                            let remove = coordinator.remove_key_from_session_list(
-                                namespace,
-                                moved.previous_key,
-                                auth,
-                                deadline,
-                            );
-                            Box::pin(remove).await;
-                        }
                         let add = coordinator.add_redis_key_to_user_sessions(
                             namespace,
                             key,
+                            moved.map(|it| it.previous_key).filter(|previous| *previous != key),
                             deadline_ms,
                             auth,
                             deadline,
