@@ -48,6 +48,8 @@ struct GateState {
     /// Dropping a sender rejects its request.
     queues: Queues<oneshot::Sender<()>>,
     turns_per_round: u32,
+    /// The requests that were queued in this round.
+    arrivals: u32,
     is_dispatching: bool,
     late_connections: LateConnections,
     overloaded_until: Duration,
@@ -69,6 +71,7 @@ impl AdmissionGate {
         let state = GateState {
             queues: Queues::new(),
             turns_per_round: TURNS_PER_ROUND_MAX,
+            arrivals: 0,
             is_dispatching: false,
             late_connections: LateConnections::default(),
             overloaded_until: Duration::ZERO,
@@ -118,6 +121,7 @@ impl AdmissionGate {
         let after = |wait| if lane == Lane::Urgent { Duration::MAX } else { since.saturating_add(wait) };
         let mut state = self.state.lock();
         self.free_turns.store(0, Ordering::Relaxed);
+        state.arrivals = state.arrivals.saturating_add(1);
         state
             .queues
             .push(lane, Waiting { request, since, stale_at: after(stale_after), deadline: after(wait_max) });
@@ -187,7 +191,10 @@ impl GateState {
     /// Returns the number of turns that nobody needed.
     fn hand_out_turns(&mut self, now: Duration) -> u32 {
         let mut turns = self.turns_per_round;
-        let mut rejections = TURNS_PER_ROUND_MAX.min(turns * REJECTIONS_PER_TURN_MAX);
+        // If rejections fell behind the arrivals, clients would time out and reconnect. That costs more than a rejection, so
+        // rounds would get longer and reject even fewer.
+        let arrivals = std::mem::take(&mut self.arrivals);
+        let mut rejections = TURNS_PER_ROUND_MAX.min(turns * REJECTIONS_PER_TURN_MAX + arrivals);
         while turns > 0 {
             if rejections > 0
                 && let Some(late) = self.queues.pop_late(now)
@@ -223,6 +230,16 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
+
+    #[tokio::test]
+    async fn short_round_rejects_as_many_late_requests_as_have_arrived() {
+        let gate = AdmissionGate::new(Environment::real());
+        let late: Vec<Turn> = (0..100).map(|_| gate.enqueue(Lane::Existing, Some(Duration::ZERO))).collect();
+        let mut state = gate.state.lock();
+        state.turns_per_round = TURNS_PER_ROUND_MIN;
+        state.hand_out_turns(gate.env.clock.monotonic());
+        assert!(late.into_iter().all(|turn| turn.now_or_never().is_some_and(|outcome| outcome.is_err())));
+    }
 
     #[tokio::test]
     async fn logout_overtakes_a_crowd_and_is_never_late() {
