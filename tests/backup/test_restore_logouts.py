@@ -117,6 +117,32 @@ def test_old_policy_ends_no_live_session(sites, tmp_path, flags):
         assert (site.restore(tmp_path)["policies_not_tightened"], policy(site)) == (0, original)
 
 
+@pytest.mark.parametrize("timeout", ["--absolute", "--idle"])
+def test_policy_that_was_loosened_again_ends_no_live_session(sites, tmp_path, timeout):
+    with sites.start() as target, sites.start() as source:
+        session_id = target.log_in("ada")
+        source.cli("policy", "set", "shop", timeout, "1s", "--tighten-at-once")
+        expired = time.time() + 1
+        wait_until("the policy would have expired the session", lambda: time.time() > expired)
+        source.cli("policy", "set", "shop", timeout, "12h")
+        source.backup(tmp_path)
+        assert target.restore(tmp_path)["policies_not_tightened"] == 1
+        assert api(target).get(session_id) == {}
+
+
+def test_restored_rule_ends_a_stale_write_that_preceded_it(sites, tmp_path):
+    saves = [("SET", f"login:{user}", json.dumps({"user": user}), "EX", 600) for user in ("ada", "bob")]
+    with sites.start() as site:
+        site.cli("redis-rule", "set", "login:", "--after-delete=never", "--principal=user")
+        redis(site, *saves, ("DEL", "login:ada"))
+        site.cli("principal", "logout", "bob", "--namespace=redis")
+        site.backup(tmp_path)
+    with sites.start() as site:
+        redis(site, *saves)
+        site.restore(tmp_path)
+        assert redis(site, *saves, ("EXISTS", "login:ada", "login:bob"))[-1] == 0
+
+
 def test_old_policy_ends_no_session_of_a_newer_backup(sites, tmp_path):
     with sites.start() as site:
         session_id = site.call("eu", "Create", idleTimeoutMs=36_000_000)["sessionId"]

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.adoption.api import Api
+from tests.keys.key_files import new_key
 from tests.support.polling import wait_until
 from tests.support.provider import running_provider
 
@@ -109,6 +110,22 @@ def test_session_that_expired_since_the_backup_displaces_no_other(sites, tmp_pat
         wait_until("the session has expired", lambda: time.time() > expiry)
         site.restore(tmp_path)
         assert site.devices("ada") == ["new", "old"]
+
+
+def test_reused_key_survives_the_restore_of_a_cluster_with_two_index_keys(sites, tmp_path):
+    with (
+        sites.start(f"keys.id_key_file = '{new_key(tmp_path / 'id.key')}'\n") as site,
+        site.nodes[0].connect() as redis,
+    ):
+        redis.pipeline([["SET", "reused", "old"], ["DEL", "reused"]])
+        first = site.backup(tmp_path / "backups")["dir"]
+    with sites.start() as site, site.nodes[0].connect() as redis:
+        redis("SET", "reused", "new")
+        site.restore(first)
+        second = site.backup(tmp_path / "backups")["dir"]
+    with sites.start() as site, site.nodes[0].connect() as redis:
+        site.restore(second)
+        assert [redis(command, "reused") for command in ("GET", "DEL", "GET")] == [b"new", 1, None]
 
 
 def test_logout_in_the_backup_ends_a_stale_save_but_no_reusable_key(sites, tmp_path):

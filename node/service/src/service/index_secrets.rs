@@ -78,23 +78,36 @@ pub(super) fn sort_duplicates<T>(
     let Some(Ok(chosen)) = records.first().map(|(_, record)| SessionView::open(record, limits)) else {
         return;
     };
-    let ends_chosen = |(_, record): &(T, Bytes)| {
-        SessionView::open(record, limits).is_ok_and(|restored| is_ended_by_restored(&chosen, &restored))
+    let replaces_chosen = |(_, record): &(T, Bytes)| {
+        SessionView::open(record, limits).is_ok_and(|restored| {
+            is_ended_by_restored(&chosen, &restored) || is_reuse_after(&chosen, &restored)
+        })
     };
-    if let Some(index) = records.iter().position(ends_chosen) {
+    if let Some(index) = records.iter().position(replaces_chosen) {
         records.swap(0, index);
     }
 }
 
 /// As under a single secret, a backup's logout ends the cluster's own session, unless that is a reusable Redis key.
 fn is_ended_by_restored(own: &SessionView<'_>, restored: &SessionView<'_>) -> bool {
-    let is_final = own.redis_key_generation() == RedisKeyGeneration::NONE
-        || own.redis_after_delete_rule_code() == NEVER_RULE_CODE;
     // A later logout of the restored session's user says nothing about the user of the cluster's own.
     let covers_id = restored
         .revocation()
         .is_some_and(|it| it.stamp.hlc <= own.created().hlc || !is_reason_of_indirect_logout(&it.reason));
-    is_own(own) && !is_own(restored) && is_final && covers_id
+    is_own(own) && !is_own(restored) && (is_final(own) || is_final(restored)) && covers_id
+}
+
+/// Returns whether `later` has reused the name of a Redis key that another cluster had deleted, so that their generations
+/// are unrelated. That happens if a cluster with two index keys is itself restored.
+fn is_reuse_after(deleted: &SessionView<'_>, later: &SessionView<'_>) -> bool {
+    [deleted, later].into_iter().all(|it| !is_own(it) && !is_final(it))
+        && !later.has_ended()
+        && deleted.revocation().is_some_and(|it| it.stamp.hlc < later.created().hlc)
+}
+
+fn is_final(view: &SessionView<'_>) -> bool {
+    view.redis_key_generation() == RedisKeyGeneration::NONE
+        || view.redis_after_delete_rule_code() == NEVER_RULE_CODE
 }
 
 fn is_own(view: &SessionView<'_>) -> bool {

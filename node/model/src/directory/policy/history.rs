@@ -16,8 +16,8 @@ use crate::step::RENEWALS_PER_IDLE_TIMEOUT_MAX;
 pub const POLICY_TIMEOUT_REASON: &str = "policy_timeout";
 
 const LOGGED_OUT_BEFORE: &str = "logged_out_before_ms";
-const EXPIRED_IF_CREATED_BEFORE: &str = "expired_if_created_before_ms";
-const EXPIRED_IF_USED_BEFORE: &str = "expired_if_used_before_ms";
+pub(super) const EXPIRED_IF_CREATED_BEFORE: &str = "expired_if_created_before_ms";
+pub(super) const EXPIRED_IF_USED_BEFORE: &str = "expired_if_used_before_ms";
 const IDLE_TIGHTENED_AT: &str = "idle_tightened_at_ms";
 /// Followed by a region's name.
 const IDLE_ENFORCED_SINCE: &str = "idle_enforced_since_ms.";

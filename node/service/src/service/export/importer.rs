@@ -11,6 +11,7 @@ use sojourn_model::session::{
 use sojourn_proto::export::v1 as pb;
 use sojourn_storage::engine::CommittedWrite;
 
+use super::expiry::{has_lapsed_here, would_end_later_use};
 use super::tag::RecordAuthenticator;
 use crate::admission::Growth;
 use crate::coordinator::{
@@ -104,6 +105,7 @@ impl SessionRequestService {
         if session.birth.redis_key_generation != RedisKeyGeneration::NONE {
             options.session_limits = Some(self.redis_key_service().storage_limits_per_redis_key.clone());
         }
+        let had_never_rule = session.birth.redis_after_delete_rule_code == NEVER_RULE_CODE;
         let logout_reason = match &session.root {
             SessionState::Revoked(revocation) => Some(revocation.reason.clone()),
             SessionState::Live(_) => None,
@@ -142,7 +144,9 @@ impl SessionRequestService {
                 }
                 Reason::SessionNotFound => response.expired += 1,
                 Reason::SessionExists => match logout_reason {
-                    Some(reason) if self.end_recreated_session(key, &reason, deadline).await? => {
+                    Some(reason)
+                        if self.end_recreated_session(key, &reason, had_never_rule, deadline).await? =>
+                    {
                         response.tombstones += 1
                     }
                     _ => response.conflicting += 1,
@@ -201,14 +205,23 @@ impl SessionRequestService {
         {
             return Err(Failure::not_found());
         }
-        if !record.is_tombstone
-            && let Ok(stored) = stored
-        {
+        if let Ok(stored) = stored {
             let stored = stored
                 .as_ref()
                 .map(|it| SessionView::open(&it.state, &coordinator.decode_limits))
                 .transpose()?;
-            shards::prepare_import(&mut session, stored.as_ref(), now_ms);
+            if stored.as_ref().is_some_and(|it| would_end_later_use(&session, it, now_ms)) {
+                return Err(Failure::not_found());
+            }
+            if !record.is_tombstone {
+                if stored.as_ref().is_some_and(|it| has_lapsed_here(&session, it, now_ms)) {
+                    return Err(Failure::new(
+                        Reason::SessionExists,
+                        "the session has expired in this cluster",
+                    ));
+                }
+                shards::prepare_import(&mut session, stored.as_ref(), now_ms);
+            }
         }
         coordinator
             .write_without_validity_check(target, Command::Merge(Box::new(session)), options, deadline)
@@ -216,17 +229,20 @@ impl SessionRequestService {
     }
 
     /// Applies a backup's logout to a session that this cluster has created under the same ID, by a stale save or an
-    /// adoption. Returns `false` for a Redis key that applications may reuse.
+    /// adoption. Returns `false` for a Redis key that applications may reuse. The key's rule in the backup counts
+    /// too, because this cluster may have got that rule only from the same restore.
     async fn end_recreated_session(
         &self,
         key: Key,
         reason: &str,
+        had_never_rule: bool,
         deadline: Deadline,
     ) -> Result<bool, Failure> {
         let Some(record) = self.coordinator.engine.read(key).await? else { return Ok(false) };
         let birth =
             SessionView::open(&record.state, &self.coordinator.decode_limits)?.without_content().birth;
-        let is_final = birth.redis_key_generation == RedisKeyGeneration::NONE
+        let is_final = had_never_rule
+            || birth.redis_key_generation == RedisKeyGeneration::NONE
             || birth.redis_after_delete_rule_code == NEVER_RULE_CODE;
         if is_final {
             let name = PrincipalName { namespace: &birth.namespace, principal: "" };

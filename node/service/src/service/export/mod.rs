@@ -3,6 +3,7 @@
 //! Without the authentication in `tag`, a client could forge dots. Cluster IDs need not be unique, so an
 //! export also identifies its cluster by the bootstrap node's disk.
 
+mod expiry;
 mod exporter;
 mod importer;
 mod keys;
