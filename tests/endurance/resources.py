@@ -15,6 +15,7 @@ from tests.support.web import fetch
 INTERVAL_S = 5
 SCRAPE_TIMEOUT_S = 1
 MIB = 1 << 20
+LOG_FILE_MIB = 8
 
 
 @dataclass(frozen=True)
@@ -30,6 +31,12 @@ class Sample:
     records: float
     expired_sessions: float
     purged_until: float
+    open_log_mib: float = 0
+
+    @property
+    def closed_disk_mib(self) -> float:
+        """The newest log file grows until its rotation, which takes so long that it would look like a trend."""
+        return self.disk_mib - min(self.open_log_mib, LOG_FILE_MIB)
 
 
 def sample_nodes(deployment: Deployment, journal: Journal[Sample]) -> None:
@@ -62,4 +69,5 @@ def _sample(deployment: Deployment, node: Node) -> Sample:
         records=metric("records"),
         expired_sessions=metric("expired_sessions_total"),
         purged_until=metric("purged_until_timestamp_seconds"),
+        open_log_mib=sum(file.stat().st_size for file in sorted((node.directory / "data/log").iterdir())[-1:]) / MIB,
     )

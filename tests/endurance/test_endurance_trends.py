@@ -21,8 +21,17 @@ STEADY = Sample(0, "eu-1", 1, False, 50, 50, 50, records=100, expired_sessions=0
     ids=["linear", "saturating", "spike"],
 )
 def test_only_lasting_growth_is_a_leak(resource, curve, is_leak):
-    samples = [replace(STEADY, at=60 * minute, **{resource: curve(minute)}) for minute in range(91)]
+    field = resource.removeprefix("closed_")
+    samples = [replace(STEADY, at=60 * minute, **{field: curve(minute)}) for minute in range(91)]
     assert growing_resources(samples, "eu-1") == [resource] * is_leak
+
+
+@pytest.mark.parametrize(
+    ("log_mib", "is_leak"), [(lambda minute: minute / 12, False), (lambda minute: minute / 3, True)]
+)
+def test_log_file_may_grow_only_until_its_rotation(log_mib, is_leak):
+    samples = [replace(STEADY, at=60 * it, disk_mib=1 + log_mib(it), open_log_mib=log_mib(it)) for it in range(91)]
+    assert growing_resources(samples, "eu-1") == ["closed_disk_mib"] * is_leak
 
 
 @pytest.mark.parametrize(("kib_per_record", "is_leak"), [(1, False), (2, True)])

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from tests.endurance.resources import MIB, Sample
 
 GROWTH_MAX = 0.1
-SLACK = {"memory_mib": 2, "disk_mib": 1, "file_descriptors": 3}
+SLACK = {"memory_mib": 2, "closed_disk_mib": 1, "file_descriptors": 3}
 # Ended Redis keys and global logouts stay for days, whatever the settings, so their records accumulate in any run.
 MIB_PER_RECORD = 1024 / MIB
 MAINTENANCE = ("sweeps", "purges", "collections")
