@@ -190,13 +190,17 @@ class Generator:
         """The commands of a transaction or script, restricted to those whose replies show what a logout rule does."""
         commands: list[Parts] = []
         written: set[bytes] = set()
+        touched: set[bytes] = set()
         for _ in range(self.random.randrange(7)):
             command = self.key_command()
             name = name_of(command)
             keys = keys_of(command)
             is_ambiguous_delete = name in ("DEL", "UNLINK") and len(keys) > 1 and not set(keys) <= set(self.plain)
             is_ambiguous_read = name in OBSERVERS and written.intersection(keys, self.if_seen_absent)
-            if not is_ambiguous_delete and not is_ambiguous_read:
+            # Unlike in Redis, this fails if a logout rule discards the earlier write. test_renames.py covers it.
+            is_ambiguous_rename = name.startswith("RENAME") and touched.intersection(keys[:1]) - set(self.plain)
+            if not is_ambiguous_delete and not is_ambiguous_read and not is_ambiguous_rename:
+                touched.update(keys if name not in OBSERVERS or name in WRITES else ())
                 commands.append(command)
                 written.update(keys if name in WRITES else ())
         return commands

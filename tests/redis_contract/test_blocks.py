@@ -67,7 +67,10 @@ def test_listings_match_redis(client, control_port, pytestconfig):
             commands = [random_command(rng) for _ in range(8)]
             if rng.random() < 0.5:
                 calls = (", ".join(repr(str(part)) for part in command) for command in commands)
-                results = (f"(function(r) return type(r) == 'table' and r.err and 0 or r end)(redis.pcall({it}))" for it in calls)
+                results = (
+                    f"(function(r) return type(r) == 'table' and r.err and 0 or r end)(redis.pcall({it}))"
+                    for it in calls
+                )
                 commands = [("EVAL", f"return {{{', '.join(results)}}}", 0)]
             assert comparable(run_block(client, *commands)) == comparable(run_block(control, *commands)), commands
 

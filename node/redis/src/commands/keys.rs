@@ -147,11 +147,17 @@ pub(super) fn pexpiretime<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> 
     build_ttl_reply(keys, args[1], 0, 1)
 }
 
+pub(super) const NO_SUCH_KEY_ERROR: &str = "ERR no such key";
+
+pub(super) fn is_rename(args: Args<'_>) -> bool {
+    args[0].eq_ignore_ascii_case(b"rename") || args[0].eq_ignore_ascii_case(b"renamenx")
+}
+
 /// Renames the key `from` to `to`. Returns `false` if the names are equal, or if `to` exists and `overwrites`
 /// is false.
 fn rename_key(keys: &mut Transaction<'_>, from: &[u8], to: &[u8], overwrites: bool) -> CommandResult<bool> {
     if !keys.key_mut(from).exists() {
-        return fail_with_reply("ERR no such key");
+        return fail_with_reply(NO_SUCH_KEY_ERROR);
     }
     if from == to || !overwrites && keys.key_mut(to).exists() {
         return Ok(false);

@@ -14,6 +14,7 @@ use sojourn_service::service::RequestPermit;
 use super::arguments::{
     count_to_reply, escape_for_error_message, parse_integer, uppercase_keyword, wrong_arity_error,
 };
+use super::keys::{NO_SUCH_KEY_ERROR, is_rename};
 use super::stateless::run_stateless_command;
 use super::uncommitted_listing::apply_writes;
 use super::{Args, Command, CommandKind, KeyCommand, KeyCommandReply, UnsupportedCall, args_as_byte_slices};
@@ -182,6 +183,10 @@ impl<'a> TransactionRunner<'a> {
         };
         let argument_bytes = args.iter().map(|part| part.len() + size_of::<Bytes>()).sum();
         keys.add_argument_bytes_and_check_limit(argument_bytes)?;
+        // Logout rules apply at the commit, when a stale write would already be under a name that was never logged out.
+        if is_rename(args) && self.client.new_write_planner().would_discard_content(keys.key_mut(args[1])) {
+            return Ok(Reply::Error(NO_SUCH_KEY_ERROR.to_owned()));
+        }
         let len_before = string_len(keys);
         let reply = key_command.run(keys, args).map_or_else(|error| error, KeyCommandReply::into_reply);
         // Short arguments can create a large string, for example with `SETRANGE`, so growth beyond the

@@ -32,8 +32,11 @@ pub(super) fn login_for_update(
     let recorded_user = key.stored_state.principal;
     let user = find_written_user(rules, key, content, false)
         .filter(|user| user.is_empty() || !sojourn_model::injected_bug!(LastUserOutlastsLogin));
+    // A renamed login replaces the stored one even if they have the same user, because its logouts differ.
+    let renamed = key.pending_changes.login_before_rename.as_ref().filter(|it| !it.principal.is_empty());
+    let is_new = |user: &String| user != recorded_user || renamed.is_some_and(|it| *it.principal == **user);
     let login = find_late_login(rules, key, content, user.as_deref())
-        .or_else(|| build_login(key, user.filter(|it| it != recorded_user)?))
+        .or_else(|| build_login(key, user.filter(is_new)?))
         // Spring updates its index after each change of user.
         .filter(|login| {
             login.principal.is_empty() || !has_indexed_login(key) || rules.has_configured_user_paths(key.name)

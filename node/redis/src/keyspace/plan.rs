@@ -105,15 +105,8 @@ impl WritePlanner<'_> {
     /// read.
     #[inline]
     pub(super) fn plan_key_write(&mut self, key: &mut KeyInTransaction<'_>) -> Option<RedisKeyWrite> {
+        self.record_read(key);
         let edits = &key.pending_changes;
-        if edits.was_read_before_write || edits.is_deleted {
-            let saw_session = key.stored_state.has_content && !edits.is_deleted && self.tracks_reads(key);
-            self.recently_read_keys.lock().record_read(
-                self.selected_database,
-                key.name,
-                saw_session.then_some(key.stored_state.generation),
-            );
-        }
         if edits.is_content_written || edits.is_ttl_changed || edits.is_deleted || edits.is_indexed {
             self.plan_write_for_changed_key(key)
         } else {
@@ -131,9 +124,35 @@ impl WritePlanner<'_> {
         }
     }
 
+    /// Returns whether the key's logout rule would discard what the transaction has written to it so far.
+    pub(crate) fn would_discard_content(&self, key: &KeyInTransaction<'_>) -> bool {
+        if !key.pending_changes.is_content_written || !key.exists() {
+            return false;
+        }
+        self.record_read(key);
+        self.find_rule_that_discards_write(key, self.leaves_tombstone(key)).is_some()
+    }
+
+    #[inline]
+    fn record_read(&self, key: &KeyInTransaction<'_>) {
+        let edits = &key.pending_changes;
+        if edits.was_read_before_write || edits.is_deleted {
+            let saw_session = key.stored_state.has_content && !edits.is_deleted && self.tracks_reads(key);
+            self.recently_read_keys.lock().record_read(
+                self.selected_database,
+                key.name,
+                saw_session.then_some(key.stored_state.generation),
+            );
+        }
+    }
+
+    fn leaves_tombstone(&self, key: &KeyInTransaction<'_>) -> bool {
+        key.pending_changes.existed_when_deleted
+            || key.pending_changes.is_deleted && self.may_arrive_later(key)
+    }
+
     fn plan_write_for_changed_key(&mut self, key: &mut KeyInTransaction<'_>) -> Option<RedisKeyWrite> {
-        let leaves_tombstone = key.pending_changes.existed_when_deleted
-            || key.pending_changes.is_deleted && self.may_arrive_later(key);
+        let leaves_tombstone = self.leaves_tombstone(key);
         if let Some(rule) = self.find_rule_that_discards_write(key, leaves_tombstone) {
             self.commit_effects.rules_that_discarded_writes.push(rule);
             if !leaves_tombstone {

@@ -130,7 +130,7 @@ impl Principals<'_> {
                 entry.key,
                 Some(&*self.coordinator.policies().load_policy(list.namespace).await?),
             );
-            self.add_entry(list, place, &loaded, entry, None, deadline).await?;
+            self.add_entry(list, place, &loaded, entry, deadline).await?;
         }
         self.index_stored_claims(entry.key, view, deadline).await
     }

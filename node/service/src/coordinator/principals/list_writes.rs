@@ -27,14 +27,13 @@ const MISSING_SESSION_AGE_MS_MIN: u64 = 24 * 3_600_000;
 
 impl Principals<'_> {
     /// Adds an entry to a list, of which `loaded` is the relevant part. First removes some entries of sessions that
-    /// ended without a request, for example by their idle timeout. The write that adds the entry also removes `replaced`.
+    /// ended without a request, for example by their idle timeout.
     pub(super) async fn add_entry(
         self,
         list: PrincipalRecordLocator<'_>,
         place: ListPlace,
         loaded: &Principal,
         entry: &SessionListEntry,
-        replaced: Option<&SessionListEntry>,
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let now_ms = self.engine.trusted_wall_ms()?;
@@ -52,13 +51,7 @@ impl Principals<'_> {
             }
         }
         self.remove_entries(list, ended, deadline).await;
-        let mut changes = loaded.record_login(entry, 0, &[], now_ms);
-        // Without a limit to enforce, the only changed set is that of the entries.
-        if let Some(replaced) = replaced.map(SessionListEntry::encode)
-            && let Some(entries) = changes.change_sets.first_mut().filter(|it| !it.remove.contains(&replaced))
-        {
-            entries.remove.push(replaced);
-        }
+        let changes = loaded.record_login(entry, 0, &[], now_ms);
         let written = match place {
             ListPlace::Global => self.write_global_list(list, changes, deadline).await,
             ListPlace::Shard => self.write_shard(list, entry.key, changes, deadline).await,

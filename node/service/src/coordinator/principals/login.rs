@@ -118,13 +118,13 @@ impl Principals<'_> {
 
     /// Adds a session to its user's session list, and checks the per-user session limit.
     ///
-    /// A Redis key that is `renamed_from` another takes its place under the limit. The list always has one of the two entries,
-    /// so that a concurrent global logout finds the session.
+    /// A Redis key that is `renamed_from` another takes its place under the limit. The other entry stays until the commit,
+    /// which may yet fail.
     pub(in crate::coordinator) async fn add_to_session_list(
         self,
         listing: &SessionListEntryId,
         device: &str,
-        renamed_from: Option<Key>,
+        mut renamed_from: Option<Key>,
         absolute_deadline_ms: u64,
         deadline: Deadline,
     ) -> Result<ListedLogin, Failure> {
@@ -134,35 +134,37 @@ impl Principals<'_> {
         }
         let list = self.list_of(name);
         let key = listing.session_key;
+        // Older nodes would count both entries.
+        if let Some(previous) = renamed_from.take_if(|_| !self.engine.is_upgrade_finalized()) {
+            let previous = SessionListEntryId::new(name.namespace, name.principal, previous);
+            Box::pin(self.remove_from_session_list(&previous, deadline)).await;
+        }
         // Read the logouts first. One that finds this login's entry is then certain to end the session.
         let seen_logouts = self.load_global_logouts(name).await?;
         let policy = self.coordinator.policies().load_policy(name.namespace).await?;
         let displaced = self.make_room_for_login(name, [Some(key), renamed_from], &policy, deadline).await?;
         let loaded = self.load_list_for_session(list, key).await?;
-        // Reads check the limit, so they must never see both entries. Without a limit, the commit removes the previous one.
-        let previous_list = match renamed_from.filter(|_| policy.sessions_max() > 0) {
-            Some(previous) => {
-                Some(self.load_principal(list, PrincipalDataToLoad::SingleSession(previous)).await?)
-            }
+        let previous_entry = match renamed_from {
+            Some(previous) => self.load_list_for_session(list, previous).await?.entry(&previous).cloned(),
             None => None,
         };
-        let replaced = previous_list.as_ref().zip(renamed_from).and_then(|(listed, key)| listed.entry(&key));
         let device = match (renamed_from, loaded.entry(&key)) {
-            (Some(previous), _) if self.engine.is_upgrade_finalized() => link_to(previous).into(),
+            (Some(previous), _) => link_to(previous, previous_entry.as_ref()).into(),
             // A step-up without a device name keeps the device of the previous login.
             (_, Some(previous)) if device.is_empty() => device_name(previous).into(),
             _ => device.into(),
         };
         let now_ms = self.engine.trusted_wall_ms()?;
         let place = self.place_for_entry(key, Some(&policy));
-        let mut login_ms = loaded.timestamp_for_new_login_ms(now_ms);
+        let after_previous_ms = previous_entry.map_or(0, |it| it.login_ms + 1);
+        let mut login_ms = loaded.timestamp_for_new_login_ms(now_ms).max(after_previous_ms);
         if place == ListPlace::Shard {
             login_ms = login_ms
                 .max(self.login_clock.next_ms(list.current_record_key_and_expiry_ms(now_ms).0, now_ms));
         }
         let region = self.coordinator.router.local_region().into();
         let entry = SessionListEntry { login_ms, key, deadline_ms: absolute_deadline_ms, region, device };
-        self.add_entry(list, place, &loaded, &entry, replaced, deadline).await?;
+        self.add_entry(list, place, &loaded, &entry, deadline).await?;
         Ok(ListedLogin { seen_logouts, displaced })
     }
 
@@ -187,7 +189,7 @@ impl Principals<'_> {
         let Some(entry) = global.entry(&key) else { return Ok(()) };
         let place = self
             .place_for_entry(key, Some(&*self.coordinator.policies().load_policy(&listing.namespace).await?));
-        self.add_entry(list, place, &Principal::default(), entry, None, deadline).await
+        self.add_entry(list, place, &Principal::default(), entry, deadline).await
     }
 
     /// Removes a session from its principal's session list. Errors are ignored, because a leftover entry does

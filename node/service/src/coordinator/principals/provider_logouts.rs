@@ -216,7 +216,7 @@ impl Principals<'_> {
             region: "".into(),
             device: index.label().into(),
         };
-        self.add_entry(list, self.place_for_entry(key, None), &loaded, &entry, None, deadline).await
+        self.add_entry(list, self.place_for_entry(key, None), &loaded, &entry, deadline).await
     }
 
     pub(crate) async fn index_claims_of_redis_key(

@@ -1,6 +1,7 @@
 //! Enforces the limit on a principal's sessions. Only sessions that may still be in use count toward it.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::directory::{NamespacePolicy, SessionLimitAction, SessionListEntry};
@@ -8,6 +9,7 @@ use sojourn_model::session::Key;
 
 use super::Principals;
 use super::list::EntryState;
+use super::renamed_entry::{first_login_ms, previous_key};
 use super::{EffectivePolicy, PrincipalDataToLoad, PrincipalName};
 use crate::coordinator::Deadline;
 use crate::coordinator::end_reasons::SESSION_LIMIT_REASON;
@@ -38,6 +40,17 @@ impl Usage {
             EntryState::Valid(_) | EntryState::InFlight | EntryState::Unavailable => Self::Active,
         }
     }
+}
+
+/// Puts the sessions that the limit keeps first. A rename does not change a session's rank.
+fn rank_by_first_login(listed: &mut [SessionListEntry], effective: &EffectivePolicy) {
+    let as_first_login =
+        |it: &SessionListEntry| SessionListEntry { login_ms: first_login_ms(it), ..it.clone() };
+    let mut logins: Vec<_> = listed.iter().map(as_first_login).collect();
+    logins.sort_by_key(|it| Reverse(it.login_ms));
+    effective.history.rank_for_session_limit(&effective.policy, &mut logins);
+    let ranks: BTreeMap<Key, usize> = logins.iter().enumerate().map(|(rank, it)| (it.key, rank)).collect();
+    listed.sort_by_key(|it| ranks.get(&it.key));
 }
 
 impl Principals<'_> {
@@ -105,7 +118,9 @@ impl Principals<'_> {
         } else {
             self.load_principal(self.list_of(name), PrincipalDataToLoad::SessionList).await?
         };
-        self.newest_first(&list)
+        let mut entries = self.newest_first(&list)?;
+        entries.sort_by_key(|it| Reverse(first_login_ms(it)));
+        Ok(entries)
     }
 
     /// Enforces the limit for a session that is not in the global list, unless it is in no list at all.
@@ -199,7 +214,7 @@ impl Principals<'_> {
         effective: &EffectivePolicy,
         deadline: Deadline,
     ) -> Result<(Vec<Key>, BTreeSet<Key>), Failure> {
-        effective.history.rank_for_session_limit(&effective.policy, listed);
+        rank_by_first_login(listed, effective);
         // When a partition heals, a list can arrive before its sessions, so a missing record proves nothing.
         // A restore, however, omits the sessions that have expired since the backup.
         let restored = self.load_restored_sessions(name, listed, deadline).await?;
@@ -232,25 +247,35 @@ impl Principals<'_> {
             .saturating_sub(kept_max + usize::from(sojourn_model::injected_bug!(SessionsMaxSparesOne)));
         // Leave most of the time for the request itself.
         let until = deadline.fraction(4, &*self.coordinator.env.clock);
-        let mut checked = Vec::new();
+        let mut checked: Vec<(usize, Excess<'a>)> = Vec::new();
         let mut gone_count = 0;
-        for entry in ranked.iter().rev() {
+        // A renamed key is checked after its previous name, so a concurrent commit cannot make both look absent.
+        let mut oldest_first: Vec<_> = ranked.iter().enumerate().rev().collect();
+        oldest_first.sort_by_key(|(_, entry)| entry.login_ms);
+        for (rank, entry) in oldest_first {
             if gone_count >= excess_count {
                 break;
             }
             let state = self
                 .check_entry(Some(name.principal), entry, until.remaining(&*self.coordinator.env.clock))
                 .await?;
-            if classify(entry.key, &state) == Usage::Uncounted {
+            let previous = previous_key(entry);
+            // Until a rename commits, the session counts under its previous name.
+            let is_pending_rename = previous.is_some() && matches!(state, EntryState::InFlight);
+            if is_pending_rename || classify(entry.key, &state) == Usage::Uncounted {
                 excess_count -= 1;
                 continue;
             }
+            if previous.is_some() && state.record().is_some() {
+                let is_outdated =
+                    |(_, (it, state)): &mut (_, Excess<'a>)| Some(it.key) == previous && !state.is_gone();
+                excess_count -= checked.extract_if(.., is_outdated).count();
+            }
             gone_count += usize::from(state.is_gone());
-            checked.push((entry, state));
+            checked.push((rank, (entry, state)));
         }
-        checked.sort_by_key(|(entry, state)| classify(entry.key, state));
-        checked.truncate(excess_count);
-        Ok(checked)
+        checked.sort_by_key(|(rank, (entry, state))| (classify(entry.key, state), Reverse(*rank)));
+        Ok(checked.into_iter().take(excess_count).map(|(_, excess)| excess).collect())
     }
 
     async fn evict(

@@ -76,6 +76,8 @@ impl RedisKeyService {
                 let same_login = previous_login
                     .as_ref()
                     .filter(|previous_login| previous_login.principal == auth.principal);
+                let renamed_from = moved.map(|it| it.previous_key).filter(|previous| *previous != key);
+                let is_renamed_login = renamed_from.is_some() && !auth.principal.is_empty();
                 let mut displaced = None;
                 match (same_login, &write.action) {
                     // Compaction continues the same login. Keep it unchanged, so that global logouts that it
@@ -86,12 +88,12 @@ impl RedisKeyService {
                         auth.clone_from(same_login);
                     }
                     // Only the claims change, so the session keeps its place in the list.
-                    (Some(_), RedisKeyAction::Update) => {}
+                    (Some(_), RedisKeyAction::Update) if !is_renamed_login => {}
                     _ => {
                         let add = coordinator.add_redis_key_to_user_sessions(
                             namespace,
                             key,
-                            moved.map(|it| it.previous_key).filter(|previous| *previous != key),
+                            renamed_from,
                             deadline_ms,
                             auth,
                             deadline,
@@ -103,6 +105,7 @@ impl RedisKeyService {
                     }
                 }
                 if let (RedisKeyAction::Update, Some(previous_login)) = (&write.action, &previous_login)
+                    && !is_renamed_login
                     && !sojourn_model::injected_bug!(LastUserIsForgotten)
                 {
                     auth.continue_attribution(previous_login);
