@@ -260,8 +260,10 @@ impl Principals<'_> {
                 .check_entry(Some(name.principal), entry, until.remaining(&*self.coordinator.env.clock))
                 .await?;
             let previous = previous_key(entry);
-            // Until a rename commits, the session counts under its previous name.
-            let is_pending_rename = previous.is_some() && matches!(state, EntryState::InFlight);
+            // Until a rename commits, the session counts under its previous name. The commit may reach that name first.
+            let is_pending_rename = previous.is_some()
+                && matches!(state, EntryState::InFlight)
+                && !checked.iter().any(|(_, (it, state))| Some(it.key) == previous && state.is_gone());
             if is_pending_rename || classify(entry.key, &state) == Usage::Uncounted {
                 excess_count -= 1;
                 continue;
