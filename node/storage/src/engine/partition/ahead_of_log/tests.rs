@@ -108,7 +108,8 @@ fn encoding_keeps_only_awaited_writes() {
         restored.reset_arrival_deadlines(Duration::ZERO);
         restored
     };
-    assert_eq!(restored(&received, Duration::ZERO), ahead);
+    let without_filter = WritesReceivedAheadOfLog { records_in_partition_copy: None, ..ahead.clone() };
+    assert_eq!(restored(&received, Duration::ZERO), without_filter);
     assert_eq!(
         restored(&received, LOG_ENTRY_WAIT_TIMEOUT),
         WritesReceivedAheadOfLog::default(),
