@@ -53,6 +53,11 @@ class Site(Cluster):
         return json.loads(call_api(self.nodes[0].api_port, self.api_key, f"sojourn.{method}", fields).body)
 
 
+def redis(site: Site, *commands: Any) -> Any:
+    with site.nodes[0].connect() as connection:
+        return connection.pipeline(commands)
+
+
 class Sites(ExitStack):
     def __init__(self, binaries: Path, directory: Path) -> None:
         super().__init__()

@@ -3,16 +3,12 @@
 import pytest
 
 from tests.adoption.api import Api
+from tests.backup.sites import redis
 from tests.support.polling import wait_until
 
 CONFIG = "engine.removal_margin_ms = 1000\nengine.sweep_interval_ms = 500\n"
 KEYS = ["sess:" + "a" * 32, "plain"]
 IDLE_S = 60
-
-
-def redis(site, *commands):
-    with site.nodes[0].connect() as connection:
-        return connection.pipeline(commands)
 
 
 def use(site, session_id):

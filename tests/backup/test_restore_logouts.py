@@ -6,18 +6,13 @@ import time
 import pytest
 
 from tests.adoption.api import REVOKED, Api, login, new_id
-from tests.backup.sites import DAY_S
+from tests.backup.sites import DAY_S, redis
 from tests.support.polling import wait_until
 from tests.support.protos import DIRECTORY
 
 CONFIG = "api.adopted_ids_allowed = true\nengine.sweep_interval_ms = 500\n"
 SESSION = json.dumps({"cookie": {"originalMaxAge": None}, "passport": {"user": "ada"}}, separators=(",", ":"))
 RETROACTIVE = ["--absolute", "1h", "--tighten-at-once"]
-
-
-def redis(site, *commands):
-    with site.nodes[0].connect() as connection:
-        return connection.pipeline(commands)
 
 
 def api(site):
